@@ -3,9 +3,11 @@ package lag
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -39,12 +41,23 @@ func (r *Replay) Scan(ctx context.Context, at time.Time, groups []group.Overview
 
 	scan := r.scanner.newScan(at)
 	for i := range groups {
+		first := len(scan.next.tails)
 		scan.add(&groups[i])
+
+		// A cluster may have many abandoned groups. Reading their backlogs would leave no capacity to find a stall.
+		if len(groups) > 1 && len(groups[i].Members) == 0 {
+			kept := slices.DeleteFunc(scan.next.tails[first:], r.isFarFromEnd)
+			scan.next.tails = scan.next.tails[:first+len(kept)]
+		}
 	}
 	for _, id := range failed {
 		scan.keep(id)
 	}
 	scan.publish(at)
+}
+
+func (r *Replay) isFarFromEnd(t tail) bool {
+	return r.scanner.logs[t.Topic][t.Partition].end-t.Next > diagnosis.MaxMarkerLag
 }
 
 // Results returns the statuses of the last scan.

@@ -19,6 +19,8 @@ type Observation struct {
 	HistorySince time.Time `json:"history_since,omitzero"`
 	NoHistory    string    `json:"no_history,omitempty"`
 	Watched      float64   `json:"watched_seconds"`
+	// Failure is why the last read of a watch has failed. The result is then that of an earlier read.
+	Failure string `json:"failure,omitempty"`
 
 	// When the history last shows an offset change, and the median time between changes.
 	LastMove     time.Time `json:"last_move,omitzero"`

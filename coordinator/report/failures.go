@@ -132,6 +132,11 @@ func (f failures) areRepeated() bool {
 
 // failingPartitions returns the partitions in which consumers keep failing, and the most failures in any of them.
 func (r *Report) failingPartitions() (failing []*group.OffsetDescription, worst failures) {
+	// Consumers that have stayed away for longer than any restart takes are stopped.
+	if r.Direct && len(r.Members) == 0 && !isCrashing(r.Activity) {
+		return nil, worst
+	}
+
 	for o, s := range r.stuckOffsets() {
 		f := r.failuresAt(o, s)
 		if !f.areRepeated() {
@@ -170,6 +175,12 @@ func (r *Report) lackedACLSince(then time.Time) bool {
 
 // maySubscribeTo reports false if the group has members and none of them subscribes to the topic.
 func (r *Report) maySubscribeTo(topic string) bool {
+	// A report from a broker has no subscriptions, but a stable group assigns every topic that it subscribes to.
+	if r.Direct && r.State == "Stable" {
+		return slices.ContainsFunc(r.Members, func(m group.MemberDescription) bool {
+			return slices.ContainsFunc(m.Partitions, func(t group.TopicPartitions) bool { return t.Topic == topic })
+		})
+	}
 	return len(r.Members) == 0 || slices.ContainsFunc(r.Members, func(m group.MemberDescription) bool {
 		return len(m.Topics) == 0 || m.Pattern != "" || slices.Contains(m.Topics, topic)
 	})

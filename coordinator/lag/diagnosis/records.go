@@ -1,9 +1,11 @@
 package diagnosis
 
-import "time"
+import (
+	"time"
+)
 
 const (
-	maxMarkerLag = 100              // a lag this small often consists only of transaction markers
+	MaxMarkerLag = 100              // a lag this small often consists only of transaction markers
 	searchDelay  = 10 * time.Second // beyond the usual wait, before a log that is still growing is read
 	maxSearchAge = time.Hour        // older records may be in tiered storage, and are read only for a member
 )
@@ -134,7 +136,7 @@ func (f *Facts) needsSearch(seen *Observation, reading *Reading) bool {
 		return false
 	}
 
-	isNearEnd := reading.Lag <= maxMarkerLag
+	isNearEnd := reading.Lag <= MaxMarkerLag
 	if isNearEnd && seen.Log.IsIdle() {
 		return true
 	}

@@ -144,7 +144,7 @@ func (l *listing) fromBroker(ctx context.Context, c *subcommand.Invocation, k *k
 			selected[result.Group] = listed[result.Group]
 		}
 		results, all.Observation, err = observe.List(ctx, k.Kafka, selected, l.watch.options())
-		l.watch.finish(ctx)
+		l.watch.finish(ctx, all.Observation)
 	} else {
 		err = observe.AddLag(ctx, k.Kafka, c.Stderr, observe.CompleteReports(results)...)
 	}

@@ -11,13 +11,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/urfave/cli/v2"
 )
 
 // progressLineInterval is how often a watch reports its progress if it cannot overwrite the line.
 const progressLineInterval = 10 * time.Second
-
-var errWatchInterrupted = errors.New("interrupted; the result covers only the time until then")
 
 // observeFlag returns --observe for 'groups list' or 'groups explain'.
 func observeFlag(usage, defaultText string) []cli.Flag {
@@ -26,10 +25,10 @@ func observeFlag(usage, defaultText string) []cli.Flag {
 
 // watch is a command's wait for the commits of groups at a broker.
 type watch struct {
-	stderr      io.Writer
-	limit       time.Duration
-	isExplicit  bool
-	interrupted bool
+	stderr     io.Writer
+	limit      time.Duration
+	isExplicit bool
+	cutShortBy string
 
 	nextLine    time.Duration
 	hasOpenLine bool // a terminal shows the progress, without a newline
@@ -76,18 +75,22 @@ func (w *watch) eraseProgress() {
 	}
 }
 
-// finish must be called when the watch has ended.
-func (w *watch) finish(ctx context.Context) {
+// finish must be called when the watch has ended. observation may be nil.
+func (w *watch) finish(ctx context.Context, observation *report.Observation) {
 	w.eraseProgress()
-	w.interrupted = ctx.Err() != nil
+	if ctx.Err() != nil {
+		w.cutShortBy = "interrupted"
+	} else if observation != nil {
+		w.cutShortBy = observation.Failure
+	}
 }
 
 // err returns the error with which the command exits after it has printed its result.
 func (w *watch) err() error {
-	if w.interrupted {
-		return exit.PartialError(errWatchInterrupted)
+	if w.cutShortBy == "" {
+		return nil
 	}
-	return nil
+	return exit.PartialError(errors.New(w.cutShortBy + "; the result covers only the time until then"))
 }
 
 // explain is the brokerReport of 'groups explain'.
@@ -97,10 +100,10 @@ func (w *watch) explain(k *kafkaClient, ctx context.Context, c *subcommand.Invoc
 	}
 
 	r, err := observe.Explain(ctx, k.Kafka, c.Args[0], w.options())
-	w.finish(ctx)
 	if err != nil {
 		return nil, err
 	}
+	w.finish(ctx, r.Observation)
 	if !r.Known {
 		return nil, k.unknownGroupError(ctx, r.Group)
 	}

@@ -86,13 +86,19 @@ func (e *explanation) diagnose(ctx context.Context, options Options) error {
 		return err
 	}
 
+	ends := findPastEnds(ctx, e.cluster, e.latest(), topics, e.firstScan(timeline), e.tails.skew)
+	if ends == nil {
+		timeline = nil
+		e.observation = report.Observation{NoHistory: "the records' timestamps are in the future, or too slow to search"}
+	}
+
 	hasEnoughHistory := timeline != nil && (timeline.IsWhole || time.Since(timeline.Since) >= DefaultLimit)
-	if hasEnoughHistory {
+	if hasEnoughHistory && showsUsualWaits(timeline, e.latest()) {
 		e.useThresholds(diagnosis.Defaults)
 	} else {
 		e.useThresholds(watchThresholds())
 	}
-	e.replay(ctx, timeline, topics)
+	e.replay(ctx, timeline, ends)
 	e.scan(ctx)
 	if ctx.Err() != nil {
 		return errInterrupted
@@ -105,8 +111,8 @@ func (e *explanation) diagnose(ctx context.Context, options Options) error {
 	}
 	why := cmp.Or(e.observation.NoHistory, "Kafka's history is too short")
 	phrase.Fprintf(options.Messages, "%s\nWatching its offsets, because %s.\n", e.latest().LagSummary(), why)
-	err = e.watch(ctx, options, e.isClear)
-	return cmp.Or(err, e.results[0].Err)
+	e.observation.Failure = e.watch(ctx, options, e.isClear)
+	return nil
 }
 
 // readTimeline returns the group's history by our clock. If there is none, it notes why and returns nil.
@@ -159,17 +165,31 @@ func whyUnusable(timeline *offsetslog.Timeline, err error, hasCommitted bool) st
 	return ""
 }
 
-// replay makes the scans that a sidecar would have made until now. Without a timeline, it only finds the records' ages.
-func (e *explanation) replay(ctx context.Context, timeline *offsetslog.Timeline, topics kadm.TopicDetails) {
+// showsUsualWaits reports whether a history is long enough to show how long the lagging partitions wait for a commit.
+func showsUsualWaits(timeline *offsetslog.Timeline, r *report.Report) bool {
+	if timeline.IsWhole || time.Since(timeline.Since) >= diagnosis.MaxUsualWait {
+		return true
+	}
+	return !slices.ContainsFunc(laggingPartitions(r), func(p group.Partition) bool { return len(timeline.Moves[p]) < 2 })
+}
+
+// firstScan returns the time at which the replay of a timeline starts, or the present if that is nil.
+func (e *explanation) firstScan(timeline *offsetslog.Timeline) time.Time {
+	if timeline == nil {
+		return e.readAt
+	}
+	span := min(e.readAt.Sub(timeline.Since), maxReplay)
+	return e.readAt.Add(-span.Truncate(scanInterval))
+}
+
+// replay makes the scans that a sidecar would have made until now. Without a timeline, it only sets the records' ages.
+func (e *explanation) replay(ctx context.Context, timeline *offsetslog.Timeline, ends map[group.Partition]pastEnds) {
 	present := e.latest()
-	var span time.Duration
+	first := e.firstScan(timeline)
 	if timeline != nil {
 		e.past = newPast(present, timeline)
-		span = min(e.readAt.Sub(timeline.Since), maxReplay).Truncate(scanInterval)
 	}
-	first := e.readAt.Add(-span)
 
-	ends := findPastEnds(ctx, e.cluster, present, topics, first, e.tails.skew)
 	setEnd := func(p group.Partition, then time.Time, end int64) {
 		log := e.logs.ranges[p]
 		e.scans.SetLog(p, then, log.start, min(max(log.start, end), log.end))
@@ -208,7 +228,7 @@ func (e *explanation) isClear() bool {
 	isFirstScan := e.past == nil && e.readAt.Equal(e.watchedFrom)
 	hasUncheckedLag := isFirstScan && len(laggingPartitions(r)) > 0
 	switch {
-	case e.results[0].Err != nil, hasUncheckedLag:
+	case hasUncheckedLag:
 		return false
 	case isCrashing, !r.CanHaveStatus(), len(r.Offsets)+len(r.Members) == 0:
 		return true

@@ -139,3 +139,44 @@ func TestListScansManyGroupsLessOften(t *testing.T) {
 		})
 	}
 }
+
+func TestExplainIsNotMisledByTheHistory(t *testing.T) {
+	checkExplained(t, world{age: hour, stuckAt: 50 * minute, hasFuture: true}, "has not advanced.*future", DefaultLimit)
+	checkExplained(t, world{age: hour + 88*second, commitEvery: 90 * second, keeps: 125 * second}, "is healthy", 0)
+
+	scaledToZero := world{age: hour, stuckAt: 35 * minute, restarts: 14 * second, leavesAt: 40 * minute}
+	checkExplained(t, scaledToZero, "not consuming.*start the group's consumers", 0)
+}
+
+func TestWatchKeepsItsResultIfTheLastReadFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := world{age: hour, stuckAt: minute, failsAt: hour + 115*second}.start()
+		results, observation, err := list(t.Context(), w, kadm.ListedGroups{"g": {}}, defaults)
+		if err != nil || results[0].Status != "uncommitted" || observation.Failure == "" {
+			t.Errorf("got %+v, %+v, %v", results, observation, err)
+		}
+	})
+}
+
+func TestListDoesNotReadAbandonedBacklogs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := world{age: hour, leavesAt: minute}.start()
+		_, _, err := list(t.Context(), w, kadm.ListedGroups{"g": {}, "h": {}}, defaults)
+		if err != nil || w.fetches > 0 {
+			t.Errorf("got %d fetches, %v", w.fetches, err)
+		}
+	})
+}
+
+func TestListFindsACrashLoopBeforeTheFirstCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := world{age: hour, stuckAt: second, restarts: 14 * second}.start()
+		results, _, err := list(t.Context(), w, kadm.ListedGroups{"g": {}}, defaults)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if row := (report.GroupSummary{Activity: results[0].Activity}); row.Trouble() != "crashing" {
+			t.Errorf("got %+v", row.Activity)
+		}
+	})
+}

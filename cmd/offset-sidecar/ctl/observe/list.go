@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
@@ -53,12 +54,20 @@ func list(
 	began := w.readAt
 	w.useThresholds(watchThresholds())
 	w.scan(ctx)
-	err := w.watch(ctx, options, func() bool { return len(listed) == 0 })
+	failure := w.watch(ctx, options, func() bool { return len(listed) == 0 })
 	w.logs.warn(options.Messages, CompleteReports(w.results))
 
+	// The rules count the members that are lost at an offset, so they miss a crash loop before the first commit.
+	for _, r := range CompleteReports(w.results) {
+		if r.CanHaveStatus() && !hasCommitted(r) && w.turnover[r.Group].exceedsRestarts() {
+			r.Activity = &tracing.GroupActivity{LagTrend: []int64{}, Blocked: &tracing.Blocked{CrashLoop: true}}
+		}
+	}
+
 	observation := &report.Observation{
+		Failure:          failure,
 		Watched:          w.readAt.Sub(began).Round(time.Second).Seconds(),
 		UnreadableTopics: slices.Sorted(maps.Keys(w.tails.denied)),
 	}
-	return w.results, observation, err
+	return w.results, observation, nil
 }

@@ -23,7 +23,7 @@ const (
 type pastEnds []remote.Record
 
 // findPastEnds looks up where a group's logs have ended: back to a time, and further to the oldest unread record. skew
-// is how far the records' timestamps are ahead.
+// is how far the records' timestamps are ahead. It returns nil if the recent past of a lagging partition is unknown.
 func findPastEnds(
 	ctx context.Context, cluster source, r *report.Report, topics kadm.TopicDetails, since time.Time, skew time.Duration,
 ) map[group.Partition]pastEnds {
@@ -43,13 +43,22 @@ func findPastEnds(
 	for age := scanInterval; age < maxSearchAge && ctx.Err() == nil; age = time.Duration(searchGrowth * float64(age)) {
 		then := r.Now.Add(-age)
 		for p, first := range cluster.FirstRecords(ctx, topics, then.Add(skew)) {
-			if ends, isUsed := all[p]; isUsed {
+			// Every search finds a record from the future, whatever was written after it.
+			isFuture := first.Offset >= 0 && time.Until(first.At)-skew > clockTolerance
+			if ends, isUsed := all[p]; isUsed && !isFuture {
 				first.At = first.At.Add(-skew)
 				all[p] = ends.extend(then, first)
 			}
 		}
 		if then.Before(since) && !slices.ContainsFunc(r.Offsets, hasOlderUnread) {
 			break
+		}
+	}
+
+	needed := min(r.Now.Sub(since), DefaultLimit)
+	for _, p := range laggingPartitions(r) {
+		if r.Now.Sub(all[p][0].At) < needed {
+			return nil
 		}
 	}
 	return all

@@ -80,6 +80,10 @@ func laggingPartitions(r *report.Report) (lagging []group.Partition) {
 	return lagging
 }
 
+func hasCommitted(r *report.Report) bool {
+	return slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Offset >= 0 })
+}
+
 // topicsOf returns the topics of the reports' offsets.
 func topicsOf(reports ...*report.Report) []string {
 	topics := map[string]bool{}

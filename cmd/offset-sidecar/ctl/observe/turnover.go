@@ -11,9 +11,10 @@ import (
 // turnover finds the members that a group loses, by comparing its descriptions.
 type turnover struct {
 	// members has the last known assignment of each member, or nil. Kafka shows none during a classic rebalance.
-	members    map[string][]byte
-	epoch      int32
-	departures []group.Departure
+	members     map[string][]byte
+	mostMembers int
+	epoch       int32
+	departures  []group.Departure
 }
 
 func (t *turnover) add(r *report.Report) {
@@ -37,8 +38,12 @@ func (t *turnover) add(r *report.Report) {
 		t.departures = append(t.departures, departedBy(r.Now, fmt.Sprint("epoch-", r.Generation), nil))
 	}
 	t.members = members
+	t.mostMembers = max(t.mostMembers, len(members), 1)
 	t.epoch = r.Generation
 }
+
+// exceedsRestarts reports whether the group has lost more members than two rolling restarts would explain.
+func (t *turnover) exceedsRestarts() bool { return len(t.departures) > 2*t.mostMembers }
 
 // departedBy returns a departure just before a time. If it had the time of a scan, the next scan would count it again.
 func departedBy(then time.Time, member string, assignment []byte) group.Departure {

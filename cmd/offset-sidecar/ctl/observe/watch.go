@@ -90,6 +90,9 @@ func (w *watcher) read(ctx context.Context) error {
 		return errInterrupted
 	}
 	reports := CompleteReports(results)
+	if len(reports) == 0 && len(CompleteReports(w.results)) > 0 {
+		return results[0].Err
+	}
 	for _, r := range reports {
 		r.AddUncommittedPartitions()
 	}
@@ -165,15 +168,16 @@ func (w *watcher) overviewOf(r *report.Report) group.Overview {
 	return o
 }
 
-// watch scans until isDone returns true, the limit is reached or ctx is done. It returns the error of the last read.
-func (w *watcher) watch(ctx context.Context, options Options, isDone func() bool) (err error) {
+// watch scans until isDone returns true, the limit is reached or ctx is done. If the last read fails, it returns why,
+// and the results are those of an earlier one.
+func (w *watcher) watch(ctx context.Context, options Options, isDone func() bool) (failure string) {
 	began := w.readAt
 	nextScan := min(w.interval, options.Limit)
 	for elapsed := time.Duration(0); elapsed < options.Limit && !isDone(); {
 		options.Progress(elapsed)
 		wake := min(time.Since(began).Truncate(memberInterval)+memberInterval, options.Limit)
 		if !sleepUntil(ctx, began.Add(wake)) {
-			return nil
+			break
 		}
 		elapsed = time.Since(began)
 		if elapsed < nextScan {
@@ -182,15 +186,16 @@ func (w *watcher) watch(ctx context.Context, options Options, isDone func() bool
 		}
 
 		nextScan = min(elapsed.Truncate(w.interval)+w.interval, options.Limit)
-		err = w.read(ctx)
-		if errors.Is(err, errInterrupted) {
-			return nil
-		}
+		err := w.read(ctx)
 		if err == nil {
+			failure = ""
 			w.scan(ctx)
+		} else if ctx.Err() == nil {
+			failure = err.Error()
+			w.scans.Scan(ctx, time.Now(), nil, w.listed.Groups())
 		}
 	}
-	return err
+	return failure
 }
 
 // sampleMembers reads the members of the groups that may be in a crash loop, those with most losses first.
@@ -199,7 +204,8 @@ func (w *watcher) sampleMembers(ctx context.Context) {
 	var suspects []string
 	for _, r := range CompleteReports(w.results) {
 		isUnsettled := r.State != "Stable" || lossesOf(r.Group) > 0
-		if isUnsettled && r.ProtocolType != "" && len(laggingPartitions(r)) > 0 {
+		mayHaveWork := len(laggingPartitions(r)) > 0 || !hasCommitted(r)
+		if isUnsettled && r.ProtocolType != "" && mayHaveWork {
 			suspects = append(suspects, r.Group)
 		}
 	}

@@ -3,6 +3,7 @@ package observe
 import (
 	"cmp"
 	"context"
+	"errors"
 	"reflect"
 	"time"
 
@@ -30,11 +31,14 @@ type world struct {
 	restarts    time.Duration // once stuck, a new member appears this often, for three seconds
 	assigns     bool          // the consumer does not join
 	keeps       time.Duration // how much history can be read; defaults to all
+	failsAt     time.Duration // groups cannot be read after this
+	hasFuture   bool          // the first record has a timestamp in the future
 	hidden      bool
 
 	brokersAhead, producersAhead time.Duration
 
 	created time.Time
+	fetches int
 	ends    int // the number of lookups of end offsets
 }
 
@@ -94,6 +98,9 @@ func (w *world) FirstRecords(
 ) map[group.Partition]remote.Record {
 	topic := topics.Names()[0]
 	first := w.record(topic, max(0, int64(at.Sub(w.record(topic, -1).At)/recordInterval)))
+	if w.hasFuture && topic == orders.Topic {
+		first = remote.Record{At: w.created.Add(never)}
+	}
 	if first.Offset >= w.end() {
 		first.Offset = -1
 	}
@@ -101,6 +108,7 @@ func (w *world) FirstRecords(
 }
 
 func (w *world) Tails(_ context.Context, topic string, from map[int32]int64, _ int) (map[int32]remote.Tail, int) {
+	w.fetches++
 	tail := remote.Tail{Next: min(from[0]+2, w.end())}
 	for offset := from[0]; offset < tail.Next; offset++ {
 		tail.Records = append(tail.Records, w.record(topic, offset))
@@ -123,7 +131,11 @@ func (w *world) readGroups(_ context.Context, listed kadm.ListedGroups, _ groupR
 		if offset := w.offsetAt(w.now()); offset > 0 {
 			r.Offsets = []group.OffsetDescription{{Topic: orders.Topic, Offset: offset}}
 		}
-		results = append(results, Result{Report: r})
+		result := Result{Report: r}
+		if w.now() > cmp.Or(w.failsAt, never) {
+			result.Err = errors.New("no coordinator")
+		}
+		results = append(results, result)
 	}
 	return results
 }
