@@ -49,6 +49,7 @@ type Upstream struct {
 	HidesOffsetsTopic bool                     // it exists, but not in Metadata responses
 	LacksRead         bool                     // describe responses do not list Read among the authorized operations
 	HideTopics        bool                     // the client may not describe any topic
+	Leaderless        map[int32]bool           // partitions, of any topic, whose log offsets cannot be listed
 	DropJoins         int                      // this many JoinGroup requests for g lose their connection
 	LoseResponse      string                   // requests that are executed, but whose response is lost
 	MaxMetadata       int                      // limit on the metadata bytes in one commit; 0 for none
@@ -215,6 +216,9 @@ func (u *Upstream) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 			}
 			if p.Timestamp == earliest {
 				listed.Offset = u.LogStart
+			}
+			if u.Leaderless[p.Partition] {
+				listed.ErrorCode = kerr.LeaderNotAvailable.Code
 			}
 			topic.Partitions = append(topic.Partitions, listed)
 		}

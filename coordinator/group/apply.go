@@ -110,7 +110,7 @@ func (s *State) Record(key []byte) []byte {
 			return e.value
 		}
 		return nil
-	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents, keyGap, keyRecovery, keyDenial:
+	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents, keyGap, keyRecovery, keyDenial, keyRewinds:
 		return s.table(RecordKind(k.keyType))[string(k.group)]
 	case keyBase:
 		return s.bases[string(k.group)][Partition{string(k.topic), k.partition}]
@@ -143,7 +143,7 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	switch k.keyType {
 	case keySession:
 		previous = s.sessions.swap(k.session, value)
-	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents, keyGap, keyRecovery, keyDenial:
+	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents, keyGap, keyRecovery, keyDenial, keyRewinds:
 		previous = swapIn(s.table(RecordKind(k.keyType)), string(k.group), value)
 	case keyBase:
 		previous = s.bases.swap(k, value)

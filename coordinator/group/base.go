@@ -111,9 +111,10 @@ func (e Editor) updateBases(id string, offsets []Offset, update func(b *Base, of
 	}
 }
 
-// DeleteBases deletes all bases of a group, and its GapRecord.
+// DeleteBases deletes all bases of a group, its GapRecord and its RewindsRecord.
 func (e Editor) DeleteBases(id string) {
 	e.Put(GapRecord, id, nil)
+	e.Put(RewindsRecord, id, nil)
 	for _, first := range slices.SortedFunc(maps.Keys(e.s.bases[id]), Partition.Compare) {
 		e.putBases(id, first, nil)
 	}

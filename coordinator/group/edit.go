@@ -25,6 +25,7 @@ const (
 	OwnerRecord    = RecordKind(keyOwner)    // a group id
 	GapRecord      = RecordKind(keyGap)      // a group id
 	DenialRecord   = RecordKind(keyDenial)   // a group id
+	RewindsRecord  = RecordKind(keyRewinds)  // a group id
 	LapseRecord    = RecordKind(keyLapse)    // ""
 	RecoveryRecord = RecordKind(keyRecovery) // ""
 	RemovalRecord  = RecordKind(keyRemoval)  // 32 bytes

@@ -34,6 +34,7 @@ const (
 	keyGap          int16 = 1018
 	keyRecovery     int16 = 1019
 	keyDenial       int16 = 1020
+	keyRewinds      int16 = 1021
 )
 
 // Versions of the values that are written.
@@ -101,7 +102,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	switch k.keyType {
 	case keyOffset, keyBase:
 		k.group, k.topic, k.partition = shortBytes(&r), shortBytes(&r), r.Int32()
-	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents, keyGap, keyDenial:
+	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents, keyGap, keyDenial, keyRewinds:
 		k.group = shortBytes(&r)
 	case keySession:
 		k.session = r.Uuid()

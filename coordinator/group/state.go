@@ -43,7 +43,7 @@ func DefaultConfig() Config {
 
 // recordTables holds the records that the State stores by name, indexed by their RecordKind minus OwnerRecord. Its
 // length must cover the highest RecordKind.
-type recordTables [keyDenial - keyOwner + 1]map[string][]byte
+type recordTables [keyRewinds - keyOwner + 1]map[string][]byte
 
 // State holds all groups and their offsets. It is not safe for concurrent use.
 type State struct {

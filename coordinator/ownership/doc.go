@@ -20,7 +20,7 @@
 //	4  compare with the base          merge.go, comparison.go, memberless.go
 //	5  transactions stay upstream     transactions.go
 //
-// recovery.go has what matters when a sidecar cluster is lost.
+// recovery.go and leaderless.go have what matters when a sidecar cluster is lost.
 //
 // # Driving a Machine
 //

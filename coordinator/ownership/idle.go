@@ -81,9 +81,9 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 }
 
 // mayRelease reports whether the upstream cluster is known to have all of a group's offsets. At its next use, one that
-// is missing upstream counts as deleted.
+// is missing upstream counts as deleted. An unchecked rewind may still change an offset.
 func (m *Machine) mayRelease(e *entry, record importRecord) bool {
-	return record.state != deleting && e.sync.rejected == nil
+	return record.state != deleting && e.sync.rejected == nil && !m.hasUncheckedRewinds(e.id)
 }
 
 // release records that the upstream offsets apply at the group's next use. The placeholder leaves afterwards.

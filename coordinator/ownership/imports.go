@@ -395,7 +395,7 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 		ProbeProtocol:    m.state.Info(e.id).ConsumerProtocol,
 		Topics:           append(committed, subscribed...),
 		ProbeOffsetTopic: m.hasFailedFor(e, NoOffsetsTopicTimeout),
-		WithLogStarts:    record.isUnreadSince(m.lastRecovery().at),
+		WithLogStarts:    record.isUnreadSince(m.lastRecovery().at) || m.hasUncheckedRewinds(e.id),
 		Fenced:           e.claim.fenced,
 		OnlyIfUnclaimed:  m.isCurrent(e.id, record) && !e.claim.hadGap && !m.Owner(e.id).Transactional() && !beforeRelease,
 	}

@@ -108,6 +108,9 @@ type merge struct {
 	gap         bool           // the group must still be compared under its claim
 	rejoin      bool           // the members' positions may be outdated
 	err         error          // why the group must be read again
+
+	unchecked uncheckedRewinds  // from earlier merges and this one
+	checked   []group.Partition // those of them that this merge settles
 }
 
 // wasShared reports whether the local offsets have been compared with this upstream cluster before.
@@ -120,8 +123,10 @@ func (mg *merge) hasBases() bool { return mg.wasShared() && !mg.record.isRelease
 
 func (mg *merge) compare() {
 	m, id, r := mg.m, mg.e.id, mg.result
+	mg.unchecked = uncheckedRewinds{}
 	if mg.hasBases() {
 		mg.bases = m.state.Bases(id)
+		mg.unchecked = decodeRewinds(m.state.Lookup(group.RewindsRecord, id))
 	}
 	_, mg.subscribed = m.state.GroupTopics(id)
 	upstream := map[group.Partition]group.Offset{}
@@ -145,6 +150,7 @@ func (mg *merge) compare() {
 	for _, p := range slices.SortedFunc(maps.Keys(upstream), group.Partition.Compare) {
 		mg.comparePartition(upstream[p])
 	}
+	mg.checkRewinds()
 	if !mg.keptOut && slices.ContainsFunc(r.Pending, mg.mayHaveFetched) {
 		mg.rejoin = true
 	}
@@ -174,11 +180,15 @@ func (mg *merge) comparePartition(o group.Offset) {
 		mg.rewind(local, o)
 	case o.Offset != none:
 		mg.imports = append(mg.imports, o)
+		if differs {
+			delete(mg.unchecked, o.Partition)
+		}
 		if differs && !mg.onlyOwnTransactions() && (exists && !local.Imported || mg.mayHaveFetched(o.Partition)) {
 			mg.rejoin = true
 		}
 	case differs:
 		mg.deletions = append(mg.deletions, o.Partition)
+		delete(mg.unchecked, o.Partition)
 	}
 }
 
@@ -248,6 +258,7 @@ func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
 		mg.logOverwritten()
 	}
 	ed.StampCluster(id, string(mg.record.cluster), cluster)
+	ed.Put(group.RewindsRecord, id, mg.unchecked.encode())
 	for _, o := range mg.imports {
 		if mg.onlyOwnTransactions() {
 			ed.CopyOwnTransaction(id, o)
@@ -265,6 +276,7 @@ func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
 		ed.DeleteBases(id)
 	}
 	ed.RecordStored(id, mg.stored)
+	mg.dropCheckedRewinds(ed)
 	putGap(ed, id, mg.gap)
 	if !current {
 		found := max(mg.record.found, int32(len(mg.result.Offsets)))

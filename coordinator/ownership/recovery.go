@@ -116,8 +116,7 @@ var errNoLogStart = errors.New("none of the group's partitions reports its first
 // rewind carries out an assumed rewind. It stops at the start of the log, because a consumer with a lower offset uses
 // auto.offset.reset, which can skip its whole backlog.
 //
-// If only some partitions have no leader, they get the upstream offset, as after the loss of all replicas. Waiting for
-// them would stop the healthy partitions, and keeping the local offset would lose a real rewind.
+// If only some partitions have no leader, they get the upstream offset and are checked later (leaderless.go).
 func (mg *merge) rewind(local, upstream group.Offset) {
 	start, known := mg.result.LogStarts[upstream.Partition]
 	switch {
@@ -126,16 +125,22 @@ func (mg *merge) rewind(local, upstream group.Offset) {
 	case !known:
 		mg.m.log(slog.LevelWarn, "using the upstream offset of a partition whose first offset cannot be read", mg.e.id,
 			"topic", local.Topic, "partition", local.Index, "local", local.Offset, "upstream", upstream.Offset,
-			"hint", "if Kafka has deleted that record, auto.offset.reset applies; see 'offset-sidecar groups seek'")
+			"hint", "the offset is checked once the partition has a leader")
+		mg.unchecked[upstream.Partition] = upstream.Offset
 		fallthrough
 	case start <= upstream.Offset:
 		mg.imports = append(mg.imports, upstream)
 		mg.rejoin = true
 	case start < local.Offset:
-		raised := group.Offset{Partition: upstream.Partition, TopicID: upstream.TopicID, Offset: start, LeaderEpoch: -1}
-		mg.raised = append(mg.raised, raised)
-		mg.rejoin = true
+		mg.moveToLogStart(upstream, start)
 	}
+}
+
+// moveToLogStart makes the group resume the partition of o from start.
+func (mg *merge) moveToLogStart(o group.Offset, start int64) {
+	raised := group.Offset{Partition: o.Partition, TopicID: o.TopicID, Offset: start, LeaderEpoch: -1}
+	mg.raised = append(mg.raised, raised)
+	mg.rejoin = true
 }
 
 // joinsWaitUntil returns when a request may be served without giving a partition a second consumer.

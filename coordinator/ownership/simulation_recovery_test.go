@@ -20,7 +20,7 @@ const simOffsets = 8
 //   - So does one whose group was denied, if the upstream offset is still the base.
 //   - Otherwise, a rewind that has reached the upstream cluster is kept, as far back as the log goes.
 //   - No offset goes further back than either side has it, or out of range because of a rewind that is only assumed.
-//     The range of a partition without a leader is unknown.
+//     The range of a partition without a leader is unknown, until it gets one.
 //   - Both sides end with the same offset, even if one partition never gets a leader.
 func TestSimulationOfRecovery(t *testing.T) {
 	runSeeds(t, 5000, func(s *simulation) {
@@ -50,7 +50,31 @@ func TestSimulationOfRecovery(t *testing.T) {
 		for p := range simPartitions {
 			s.checkRecovered(p, replica, recovery, upstream[p])
 		}
+
+		if p := slices.Index(s.upstream.leaderless[:], true); p >= 0 {
+			s.checkReturnOfLeader(p, replica)
+		}
 	})
+}
+
+// checkReturnOfLeader gives a partition its leader back. Its offset may then only rise to the start of the log, and must
+// do so if the recovery has taken it back to the base.
+func (s *simulation) checkReturnOfLeader(p int, replica *group.State) {
+	before := s.offset(s.sidecar.state, p)
+	base := replica.Bases(simGroup)[s.partition(p)]
+	wasAssumed := before == base.Stored && before < s.offset(replica, p)
+
+	s.upstream.leaderless[p] = false
+	s.run(time.Minute)
+
+	got, mirrored := s.offset(s.sidecar.state, p), s.offset(s.upstream.state, p)
+	want := max(before, s.upstream.logStart)
+	if got == before && !wasAssumed {
+		want = before
+	}
+	if got != want || mirrored != want {
+		s.fatalf("with a leader, partition %d is at %d locally and %d upstream, want %d", p, got, mirrored, want)
+	}
 }
 
 func (s *simulation) commitAtRandom(p int) {

@@ -184,7 +184,7 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 		return nil, false
 	case s.phase == overflowed && !writeDue():
 		return nil, false
-	case s.phase != known, owner.Transactional() && copyDue():
+	case s.phase != known, owner.Transactional() && copyDue(), m.rewindCheckIsDue(e):
 		if m.acquireSlot(e) {
 			a = m.readAction(e, record)
 		}

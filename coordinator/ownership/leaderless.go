@@ -1,0 +1,103 @@
+package ownership
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kbin"
+)
+
+// A recovery must not rewind a partition to an offset that has expired (merge.rewind), but only the partition's leader
+// knows whether it has. Without a leader no offset is safe, because the local one would lose a real rewind. Nor can the
+// offset be withheld, because a consumer fetches those of all its partitions together.
+//
+// So such a partition is rewound unchecked, and is checked once it has a leader. If the offset has expired, the group
+// restarts from the partition's first record, wherever auto.offset.reset has taken it meanwhile.
+
+// rewindCheckInterval is the pause between the Reads of a group with unchecked rewinds.
+const rewindCheckInterval = 5 * time.Second
+
+// uncheckedRewinds has the offsets to which a recovery has rewound a group's partitions without a leader.
+type uncheckedRewinds map[group.Partition]int64
+
+func decodeRewinds(value []byte) uncheckedRewinds {
+	fields, _ := fieldsOf(value, 0)
+	reader := kbin.Reader{Src: fields}
+
+	rewinds := uncheckedRewinds{}
+	for len(reader.Src) > 0 {
+		p := group.Partition{Topic: reader.String(), Index: reader.Int32()}
+		offset := reader.Int64()
+		if !reader.Ok() {
+			break
+		}
+		rewinds[p] = offset
+	}
+	return rewinds
+}
+
+// encode returns the value of the group's record, or nil if it needs none.
+func (u uncheckedRewinds) encode() []byte {
+	if len(u) == 0 {
+		return nil
+	}
+
+	value := newValue()
+	for _, p := range u.partitions() {
+		value = kbin.AppendString(value, p.Topic)
+		value = kbin.AppendInt32(value, p.Index)
+		value = kbin.AppendInt64(value, u[p])
+	}
+	return value
+}
+
+func (u uncheckedRewinds) partitions() []group.Partition {
+	return slices.SortedFunc(maps.Keys(u), group.Partition.Compare)
+}
+
+func (m *Machine) hasUncheckedRewinds(id string) bool {
+	return m.state.Lookup(group.RewindsRecord, id) != nil
+}
+
+// rewindCheckIsDue reports whether a group must be read again, in case its partitions have a leader by now.
+func (m *Machine) rewindCheckIsDue(e *entry) bool {
+	if !m.hasUncheckedRewinds(e.id) || m.lifecycle != running || e.sync.batch != nil {
+		return false
+	}
+	return m.isDue(e, e.sync.readAt.Add(rewindCheckInterval))
+}
+
+// checkRewinds settles the unchecked rewinds of the partitions that have a leader again.
+func (mg *merge) checkRewinds() {
+	m, id := mg.m, mg.e.id
+	for _, p := range mg.unchecked.partitions() {
+		local, exists := m.state.Offset(id, p, m.cfg.Topics)
+		isDeleted := !exists || local.Replaced || m.isUnknownTopic(p.Topic)
+		start, hasLeader := mg.result.LogStarts[p]
+
+		switch {
+		case isDeleted:
+		case m.Owner(id).Transactional():
+			// Going back would process records in a second transaction.
+		case !hasLeader:
+			continue
+		case start > mg.unchecked[p]:
+			m.log(slog.LevelWarn, "recovered offset has expired, restarting the partition from its first record", id,
+				"topic", p.Topic, "partition", p.Index, "recovered", mg.unchecked[p], "first", start,
+				"hint", "a running assign() consumer does not notice; stop it, and use 'offset-sidecar groups seek'")
+			mg.moveToLogStart(local, start)
+		}
+		mg.checked = append(mg.checked, p)
+	}
+}
+
+// dropCheckedRewinds removes what checkRewinds has settled from the group's record.
+func (mg *merge) dropCheckedRewinds(ed group.Editor) {
+	for _, p := range mg.checked {
+		delete(mg.unchecked, p)
+	}
+	ed.Put(group.RewindsRecord, mg.e.id, mg.unchecked.encode())
+}
