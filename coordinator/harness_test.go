@@ -8,6 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 )
 
 // Short names for the most used helpers.
@@ -53,6 +54,12 @@ type mirrored struct {
 // withMirror runs a test with a coordinator that is active in term 1.
 func withMirror(t *testing.T, modes ownership.Modes, test func(w *mirrored)) {
 	t.Helper()
+	withMirrorConfig(t, modes, func(*mirror.Config) {}, test)
+}
+
+// withMirrorConfig is like withMirror, but lets configure change the mirror's config first.
+func withMirrorConfig(t *testing.T, modes ownership.Modes, configure func(*mirror.Config), test func(w *mirrored)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := coordinatortest.NewSidecar(t)
 		c := New(Config{
@@ -60,7 +67,9 @@ func withMirror(t *testing.T, modes ownership.Modes, test func(w *mirrored)) {
 			CommitTimeout: coordinatortest.CommitTimeout, ElectionTimeout: coordinatortest.ElectionTimeout,
 		}, s.Log, &replaceableTopics{s.Topics}, s.Logger, s.Metrics)
 		w := &mirrored{c, s}
-		s.RunTest(w, NewMirror(c, s.MirrorConfig(modes), s.Upstream), func() { test(w) })
+		config := s.MirrorConfig(modes)
+		configure(&config)
+		s.RunTest(w, NewMirror(c, config, s.Upstream), func() { test(w) })
 	})
 }
 

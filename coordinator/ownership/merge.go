@@ -86,6 +86,10 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 		m.renewOffsets(e, &r.Group)
 	}
 	e.claim.hadGap, e.pauses.stored, e.pauses.occupied = mg.gap, r.Pauses, r.PauseOffsetInUse
+	if len(mg.overwritten) > 0 {
+		// A direct consumer would start from the offset that has lost.
+		e.sync.overdue = true
+	}
 	m.findChanges(e, a, r)
 	return true
 }

@@ -80,9 +80,13 @@ type pacing struct {
 func (m *Machine) CommitsWait(now time.Time) { m.pacing.until = now.Add(pacedFor) }
 
 // isUrgent reports whether something waits for the entry's next action.
-func (m *Machine) isUrgent(e *entry) bool {
+func (m *Machine) isUrgent(e *entry) bool { return m.isAwaited(e) || m.isChangingHands(e) }
+
+// isChangingHands reports whether a migration, or this sidecar's stop, waits for the entry's next action.
+func (m *Machine) isChangingHands(e *entry) bool {
 	phase := m.Owner(e.id).Phase
-	return m.isAwaited(e) || m.lifecycle == releasing || m.isFlushing(e) || phase != Local && phase != Upstream
+	isMigrating := phase != Local && phase != Upstream
+	return isMigrating || m.lifecycle == releasing || m.isFlushing(e)
 }
 
 // acquireSlot reports whether the entry may start an action. If not, it is advanced again when its turn comes.

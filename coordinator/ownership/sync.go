@@ -178,11 +178,10 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 		m.skipChanges(e)
 	}
 	copyDue := func() bool { return s.batch == nil && s.transacting && m.isDue(e, s.copyAt) }
-	writeDue := func() bool { return s.overdue || m.isUrgent(e) || m.isDue(e, s.wroteAt.Add(m.writeInterval())) }
 	switch {
 	case !mirrored && (s.phase == known || e.claim.phase != granted):
 		return nil, false
-	case s.phase == overflowed && !writeDue():
+	case s.phase == overflowed && !m.writeIsDue(e, owner):
 		return nil, false
 	case s.phase != known, owner.Transactional() && copyDue(), m.rewindCheckIsDue(e):
 		if m.acquireSlot(e) {
@@ -196,7 +195,7 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 		m.revisitAt(e, m.now.Add(FirstRetry)) // a write would remove the placeholder, and let others in
 	case m.pausesAreDue(e):
 		a = &Action{Kind: WritePauses, Claim: e.claim.Claim, Pauses: m.state.ExportPauses(e.id)}
-	case s.batch != nil, len(s.changes) > 0 && writeDue():
+	case s.batch != nil, len(s.changes) > 0 && m.writeIsDue(e, owner):
 		if m.acquireSlot(e) {
 			if a = m.nextWrite(e, owner); a == nil {
 				m.finishBatch(e)
@@ -211,6 +210,17 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 		return nil, false
 	}
 	return a, true
+}
+
+// writeIsDue reports whether a group's changes are written now, rather than collected until writeInterval has passed.
+func (m *Machine) writeIsDue(e *entry, owner Owner) bool {
+	// Only a transactional group's requests wait for writes. Any other group counts as awaited for seconds after a
+	// request has waited for a Read, and would have each of its commits copied in that time.
+	holdsUpRequest := owner.Transactional() && m.isAwaited(e)
+	if e.sync.overdue || holdsUpRequest || m.isChangingHands(e) {
+		return true
+	}
+	return m.isDue(e, e.sync.wroteAt.Add(m.writeInterval()))
 }
 
 // hasChangesBefore reports whether a commit from before the given sequence number has yet to be written.
