@@ -30,6 +30,8 @@ const (
 	refuteWindow = 5 * time.Second
 	// departureWindow is how long a departure explains lost connections. It covers Kubernetes' default grace period.
 	departureWindow = 30 * time.Second
+	// slowElectionFactor is how many times longer than usual an election may take on an overloaded machine.
+	slowElectionFactor = 4
 )
 
 // leaver returns the leaver of this node. The node leaves gossip later, in close, so that its exit is not seen as a
@@ -77,8 +79,9 @@ func (l leaver) leave(ctx context.Context) error {
 // voters for its quorum, and may be promoting a standby. If a replacement appears, this node asks to be removed.
 //
 // It returns when this node is active or has been removed, after 2.5 election timeouts with neither an active sidecar
-// nor a new term, or when ctx is done. It reports whether this node is active. Before it returns, it sets the leaving
-// tag if a peer may be waiting for this node to replace it, so call it only while shutting down.
+// nor a new term (10 while the stopping voters have a quorum), or when ctx is done. It reports whether this node is
+// active. Before it returns, it sets the leaving tag if a peer may be waiting for this node to replace it, so call it
+// only while shutting down.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	if n.membership == nil {
 		return false
@@ -95,7 +98,7 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	sync := time.NewTicker(leaveSync)
 	defer sync.Stop()
 	var lastTerm uint64
-	for deadline := time.Now().Add(wait); ; {
+	for progressAt := time.Now(); ; {
 		r := n.runningReplica.Load()
 		if r == nil {
 			return false
@@ -104,8 +107,10 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 			return true
 		}
 		if term := r.raft.CurrentTerm(); term != lastTerm || n.HasActive() {
-			lastTerm, deadline = term, time.Now().Add(wait)
-		} else if time.Now().After(deadline) {
+			lastTerm, progressAt = term, time.Now()
+		}
+		_, configuration := n.membership.committedConfiguration()
+		if time.Since(progressAt) > l.electionWait(configuration, wait) {
 			return false
 		}
 		if l.hasReplacement(0) { // count only running nodes: the leaving tag cannot be withdrawn
@@ -119,6 +124,24 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 			return false
 		}
 	}
+}
+
+// electionWait returns how long a stopping node waits for an election. While it and the peers that are stopping too
+// have a quorum, the election is merely slow, and its winner will need them to release the groups.
+func (l leaver) electionWait(c raft.Configuration, usual time.Duration) time.Duration {
+	stoppingPeers := 0
+	for _, m := range l.members() {
+		if m.ID != l.node && m.State == gossip.Leaving && roleIn(c, raft.ServerID(m.ID)) == RoleVoter {
+			stoppingPeers++
+		}
+	}
+
+	voters, isVoter := countVoters(c, raft.ServerID(l.node))
+	haveQuorum := isVoter && stoppingPeers+1 > voters/2
+	if stoppingPeers > 0 && haveQuorum {
+		return slowElectionFactor * usual
+	}
+	return usual
 }
 
 // keepsLeadership reports whether this node is the leader in term and is not transferring leadership.

@@ -100,18 +100,23 @@ func testElectionDuringStop(t *testing.T, size int) {
 
 	var interrupted atomic.Bool
 	kafka.Cluster.ControlKey(kmsg.LeaveGroup.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		if req.(*kmsg.LeaveGroupRequest).Group != "billing" {
+			return nil, nil, false
+		}
+
+		// If no sidecar is active, an overloaded machine has already caused the election.
 		for _, s := range sidecars {
-			if status := s.coordinator().Status(); status.Active && req.(*kmsg.LeaveGroupRequest).Group == "billing" {
-				interrupted.Store(true)
+			if status := s.coordinator().Status(); status.Active {
 				s.node().Resign(status.Term)
 				select {
 				case <-status.Changed:
 				case <-t.Context().Done():
 				}
-				return nil, errors.New("the request is lost"), true // kfake now drops this function
+				break
 			}
 		}
-		return nil, nil, false
+		interrupted.Store(true)
+		return nil, errors.New("the request is lost"), true // kfake now drops this function
 	})
 	var stopping sync.WaitGroup
 	for _, p := range processes {
