@@ -95,8 +95,8 @@ func (c *Client) Topic(name string) (id [16]byte, partitions int32, known bool) 
 // topic is not cached, or if the upstream is down and nothing newer can be had. Otherwise it is always false if within
 // is 0.
 //
-// Once the metadata is older than a fifth of within, Fresh queues a background refresh, so frequent callers always get
-// true.
+// Once the metadata is older than three fifths of within, Fresh queues a background refresh, so frequent callers always
+// get true. An earlier one would duplicate the lookup that follows each commit of a consumer with default settings.
 func (c *Client) Fresh(name string, within time.Duration) bool {
 	c.topics.mu.RLock()
 	t := c.topics.byName[name]
@@ -108,7 +108,7 @@ func (c *Client) Fresh(name string, within time.Duration) bool {
 	if age >= within || t.snapshot.Cluster != c.ClusterHash() {
 		return false
 	}
-	if age > within/5 && t.refreshQueued.CompareAndSwap(false, true) {
+	if age > within*3/5 && t.refreshQueued.CompareAndSwap(false, true) {
 		c.refreshQueue.enqueue([]string{name})
 	}
 	return true

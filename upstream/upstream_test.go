@@ -418,6 +418,25 @@ func TestFreshRefreshesInBackground(t *testing.T) {
 	})
 }
 
+// A consumer commits every 5 s, and accepts metadata of twice that age.
+func TestFreshSendsNoRequestAtHalfTheAge(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(3, "orders"))
+		w.run()
+		if _, err := w.refresh([]string{"orders"}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second)
+		w.takeRequests()
+
+		isFresh := w.client.Fresh("orders", 10*time.Second)
+		time.Sleep(time.Second)
+		if sent := len(w.takeRequests()); !isFresh || sent > 0 {
+			t.Errorf("fresh: %v, after %d requests; want true after none", isFresh, sent)
+		}
+	})
+}
+
 func TestUnusedTopicsAreEvicted(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1, kfake.SeedTopics(3, "orders", "payments"))
