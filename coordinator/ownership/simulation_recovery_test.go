@@ -57,8 +57,8 @@ func TestSimulationOfRecovery(t *testing.T) {
 	})
 }
 
-// checkReturnOfLeader gives a partition its leader back. Its offset may then only rise to the start of the log, and must
-// do so if the recovery has taken it back to the base.
+// checkReturnOfLeader elects a leader for a partition. Its offset may then only rise to the start of the log, and
+// must do so if the recovery has taken it back to the base.
 func (s *simulation) checkReturnOfLeader(p int, replica *group.State) {
 	before := s.offset(s.sidecar.state, p)
 	base := replica.Bases(simGroup)[s.partition(p)]
