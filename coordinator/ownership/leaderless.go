@@ -17,8 +17,13 @@ import (
 // So such a partition is rewound unchecked, and is checked once it has a leader. If the offset has expired, the group
 // restarts from the partition's first record, wherever auto.offset.reset has taken it meanwhile.
 
-// rewindCheckInterval is the pause between the Reads of a group with unchecked rewinds.
-const rewindCheckInterval = 5 * time.Second
+const (
+	// rewindCheckInterval is the pause between the Reads of a group with unchecked rewinds.
+	rewindCheckInterval = 5 * time.Second
+	// rewindCheckWindow is how long after a recovery they are checked. A partition may be lost for good, and an older
+	// version leaves the record in place while the group reads on.
+	rewindCheckWindow = time.Hour
+)
 
 // uncheckedRewinds has the offsets to which a recovery has rewound a group's partitions without a leader.
 type uncheckedRewinds map[group.Partition]int64
@@ -82,6 +87,10 @@ func (mg *merge) checkRewinds() {
 		case isDeleted:
 		case m.Owner(id).Transactional():
 			// Going back would process records in a second transaction.
+		case m.now.Sub(time.UnixMilli(m.lastRecovery().at)) >= rewindCheckWindow:
+			m.log(slog.LevelWarn, "recovered offset could not be checked in time", id,
+				"topic", p.Topic, "partition", p.Index, "recovered", mg.unchecked[p],
+				"hint", "if Kafka has deleted that record, auto.offset.reset applies; see 'offset-sidecar groups seek'")
 		case !hasLeader:
 			continue
 		case start > mg.unchecked[p]:

@@ -91,6 +91,25 @@ func TestMembersRejoinOnlyIfTheRewindHasExpired(t *testing.T) {
 	}
 }
 
+func TestUncheckedRewindIsDroppedAfterAnHour(t *testing.T) {
+	for name, wait := range map[string]func(w *sidecar){
+		"no leader": func(*sidecar) { time.Sleep(time.Hour) },
+		"no check":  func(w *sidecar) { w.Crash(time.Hour, func() { w.electLeader(7) }) },
+	} {
+		afterLeaderlessRecovery(t, func(w *sidecar) {
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 100), time.Second), "NONE")
+			wait(w)
+			time.Sleep(3 * ownership.DefaultIdleAfter)
+
+			w.ExpectUpstreamOffset(100)
+			warnings := strings.Count(w.LogOutput.String(), "could not be checked in time")
+			if released := w.isIdle("g"); warnings != 1 || !released {
+				t.Errorf("%s: %d warnings, released: %v; want one and true", name, warnings, released)
+			}
+		})
+	}
+}
+
 func TestResetInKafkaReplacesAnUncheckedRewind(t *testing.T) {
 	afterLeaderlessRecovery(t, func(w *sidecar) {
 		w.Restart(func() {
