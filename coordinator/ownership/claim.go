@@ -173,11 +173,21 @@ func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
 		m.noteGap(e)
 		return leaveAction(e)
 	}
+	if c.phase == granted && owner.Phase == Local && m.awaitsSubscription(e) {
+		return nil
+	}
 	mayRejoin := c.isHeld() && m.lifecycle == running && owner.Phase == Local
 	if c.phase == granted || mayRejoin && (c.rebalancing || !c.offer.equal(m.offer(e))) {
 		return m.joinAction(e)
 	}
 	return nil
+}
+
+// awaitsSubscription reports whether a granted claim waits a moment for the group's first rebalance to end.
+// A placeholder that joined without the members' topics and protocol would have to join again.
+func (m *Machine) awaitsSubscription(e *entry) bool {
+	isJoining := m.state.Info(e.id).InUse && !m.isConsuming(e.id)
+	return isJoining && m.lifecycle == running && !m.isDue(e, e.claim.since.Add(changeDelay))
 }
 
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }

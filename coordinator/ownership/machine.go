@@ -174,19 +174,9 @@ func (m *Machine) Activate(now time.Time, lapsed bool) {
 // Start allows actions other than imports. Call it once it is certain that no newer sidecar cluster replaces this one.
 func (m *Machine) Start(now time.Time) {
 	m.now = now
-	if !m.lifecycle.awaitsStart() {
-		return
-	}
-	m.lifecycle = running
-
-	for _, e := range m.entries {
-		// An activation's first join leads to this call, so its client may have a member id but no subscription yet. A
-		// placeholder that joined at once would have to join again.
-		if info := m.state.Info(e.id); info.InUse && info.Members == 0 {
-			m.advanceSoon(e)
-		} else {
-			m.advanceAt(e, now)
-		}
+	if m.lifecycle.awaitsStart() {
+		m.lifecycle = running
+		m.advanceAll()
 	}
 }
 
