@@ -1,6 +1,7 @@
 package main
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,8 +12,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
+var restSize = flag.Int("sidecars", 0, "the only cluster size that rest measures")
+
 // rest measures idle clusters of 3, 10 and 100 sidecars, by role. With -against, that build runs beside the smaller two.
 func (b *bench) rest() error {
+	if *restSize > 0 {
+		return b.restOf(*restSize)
+	}
 	for _, n := range []int{3, 10, 100} {
 		if err := b.restOf(n); err != nil {
 			return err

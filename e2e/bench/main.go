@@ -1,15 +1,15 @@
 // Command bench runs the same load against a real Kafka broker and against a sidecar in front of it, and prints the
-// results. Both have their default settings, so the sidecar mirrors.
-// Ratios come from a single run. Absolute numbers depend on the machine.
+// results. Both have their default settings, so the sidecar mirrors. Ratios come from a single run. Absolute numbers
+// depend on the machine.
 //
 //	go run ./e2e/bench                  the default benchmarks, about six minutes
 //	go run ./e2e/bench -only commit     one benchmark
 //	go run ./e2e/bench -against OTHER   compare this build with another sidecar binary
 //
 // The default benchmarks are idle, start, latency, commit, replicated, pipeline, transactions and data. The others take
-// minutes and run only with -only: sizing, memory, starved, keys, mirrored, copies, groups, readers, consumers, seek,
-// commands, failover, tls and tuning. Of these, memory and starved need root, for control groups. With -against, tls
-// includes the other binary.
+// minutes and run only with -only: rest, sizing, memory, starved, keys, mirrored, copies, groups, readers, consumers,
+// seek, commands, failover, tls and tuning. Of these, memory and starved need root, for control groups. With -against,
+// tls includes the other binary.
 package main
 
 import (
