@@ -21,7 +21,7 @@ var acceptedDifferences = []struct {
 	applies func(episode) bool
 }{
 	{"You run `handover` or `adopt`", 15 * time.Second, func(e episode) bool { return e.has("handover", "adopt") }},
-	{"The first sidecar starts", 20 * time.Second, func(e episode) bool { return e.startedFirstSidecar }},
+	{"The first sidecar starts", 15 * time.Second, func(e episode) bool { return e.startedFirstSidecar }},
 	{"A sidecar is down for 10 s", 20 * time.Second, func(e episode) bool { return e.has("crash-sidecar") }},
 	{"A majority of the voters is lost", 25 * time.Second, func(e episode) bool { return e.lostMajority }},
 	{"A KIP-848 member hangs or dies while the group migrates", 25 * time.Second, func(e episode) bool {
