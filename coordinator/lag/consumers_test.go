@@ -293,7 +293,7 @@ var consumerCases = map[string]struct {
 		}
 		a.read(1, 30)
 	}, "10 ?, 40 moving", 3248, "is catching up"},
-	"crashes every 14 s, and closes on its way out": {func(a *app) {
+	"crashes every 14 s, and closes as it exits": {func(a *app) {
 		a.flow(0, 19)
 		if a.now > 19 && a.now%14 == 7 {
 			a.visit(0)

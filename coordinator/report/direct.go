@@ -31,7 +31,7 @@ type Observation struct {
 
 	// ClockSkew is how far the brokers' clock is ahead of this host's. All times are corrected for it.
 	ClockSkew float64 `json:"clock_skew_seconds,omitempty"`
-	// UnreadableTopics are those in which the login may not read whether the lag consists of records.
+	// UnreadableTopics are those for which the login lacks the Read ACL, so their lag may be transaction markers.
 	UnreadableTopics []string `json:"unreadable_topics,omitempty"`
 }
 

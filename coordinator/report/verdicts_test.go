@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// withLag gives the group one partition with a status, whose offset is 11 minutes old.
+// withLag sets up one partition with a status, whose offset is 11 minutes old.
 func (r *Report) withLag(status string) {
 	since := r.Now.Add(-11 * time.Minute)
 	r.Offsets = []group.OffsetDescription{{

@@ -55,7 +55,9 @@ func committer(bootstrap, group string, end time.Time) ([]time.Duration, error) 
 		return nil, err
 	}
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Version, req.Group, req.Generation = 7, group, -1
+	req.Version = 7
+	req.Group = group
+	req.Generation = -1
 	t := kmsg.NewOffsetCommitRequestTopic()
 	t.Topic = "committed"
 	t.Partitions = append(t.Partitions, kmsg.NewOffsetCommitRequestTopicPartition())

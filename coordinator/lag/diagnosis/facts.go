@@ -40,13 +40,13 @@ type Trouble struct {
 	LostAt         Time  // when a lost owner was last replaced
 	OwnersLost     int32 // owners that have left the group and been replaced
 	WasOverdue     bool
-	FollowsOverdue bool // that was so under an earlier owner
+	FollowsOverdue bool // an earlier owner was overdue at this offset
 	IsQueued       bool // behind a backlog in another partition
 	Alarm          Status
 }
 
-// IsCrashing reports whether the partition is in a crash loop, or its consumer may be waiting to resume one.
-func (t *Trouble) IsCrashing(now Time) bool {
+// CrashedRecently reports whether the partition is in a crash loop, or its consumer may be waiting to resume one.
+func (t *Trouble) CrashedRecently(now Time) bool {
 	return t.OwnersLost >= minCrashLoopLosses && now.Sub(t.LostAt) < MaxRestartDelay
 }
 

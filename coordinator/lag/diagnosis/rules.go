@@ -189,7 +189,7 @@ var Terms = [...]string{
 		"Without an owner, the time stuck counts as the wait.",
 	"The *usual wait* starts at 0. After a move, it is the wait that has just ended, or half its old value if greater.",
 	"A *crash loop* is two or more owners lost and replaced at one offset, the last less than 100 s ago.",
-	"A *reader* is an owner outside a crash loop, or whoever has just moved the offset.",
+	"A *reader* is an owner outside a crash loop, or any client that has just moved the offset.",
 	"A record is *readable* once a scan has fetched it. The *last record* is one at the committed offset with none " +
 		"after it: many applications commit that offset instead of the next.",
 	"The *trend* is `behind` if the partition's backlog grows, and `moving` if not. The group's *pace* is `behind` " +

@@ -64,7 +64,7 @@ var examples = []struct {
 	{"a consumer keeps exiting on one record",
 		Situation{Owner: Unproven, OwnersLost: 2, SinceLoss: 10 * sec, Stuck: 60 * sec},
 		Verdict{CrashLoop, stalled}},
-	{"it closes on its way out, so that scans find no owner",
+	{"it closes as it exits, so that scans find no owner",
 		Situation{OwnersLost: 12, SinceLoss: 10 * sec, Unowned: 10 * sec, Stuck: 180 * sec},
 		Verdict{CrashLoop, stalled}},
 	{"it crashes on the last record",

@@ -80,7 +80,8 @@ func (e *explanation) diagnose(ctx context.Context, options Options) error {
 	}
 	timeline := e.readTimeline(ctx, topics)
 
-	// The group is read again, so that the present is not older than the history. That has the departures so far.
+	// The group is read again, so that the present is not older than the history. The departures are reset, because
+	// the history includes them.
 	*e.turnover[e.latest().Group] = turnover{}
 	if err := e.readGroup(ctx); err != nil {
 		return err

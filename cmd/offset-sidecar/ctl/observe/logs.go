@@ -26,6 +26,7 @@ type logs struct {
 	startOf     remote.OffsetLookup
 	startTopics []string
 	startsAt    time.Time
+	hasStarts   bool // of all partitions that have a leader
 }
 
 // logRange is a log's offsets, or the reason why they are unknown.
@@ -54,7 +55,7 @@ func AddLag(ctx context.Context, k *remote.Kafka, warnings io.Writer, reports ..
 // fetch replaces the ranges with those of the reports' partitions.
 func (l *logs) fetch(ctx context.Context, cluster source, reports []*report.Report) error {
 	topics := topicsOf(reports...)
-	if l.startOf == nil || time.Since(l.startsAt) >= startsInterval || !slices.Equal(topics, l.startTopics) {
+	if !l.hasStarts || time.Since(l.startsAt) >= startsInterval || !slices.Equal(topics, l.startTopics) {
 		startOf, err := cluster.ListOffsets(ctx, remote.LogStart, topics...)
 		if err != nil {
 			return err
@@ -62,6 +63,7 @@ func (l *logs) fetch(ctx context.Context, cluster source, reports []*report.Repo
 		l.startOf = startOf
 		l.startTopics = topics
 		l.startsAt = time.Now()
+		l.hasStarts = true
 	}
 	endOf, err := cluster.ListOffsets(ctx, remote.LogEnd, topics...)
 	if err != nil {
@@ -77,7 +79,7 @@ func (l *logs) fetch(ctx context.Context, cluster source, reports []*report.Repo
 
 			// The leader is back, so the next fetch asks for the starts again.
 			if startErr != nil && endErr == nil {
-				l.startsAt = time.Time{}
+				l.hasStarts = false
 			}
 		}
 	}
