@@ -13,7 +13,7 @@ jobs:
 
   archives:
     needs: ci
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
@@ -37,7 +37,7 @@ jobs:
   image:
     needs: ci
     if: vars.IMAGE != ''
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     permissions:
       contents: read
       packages: write
