@@ -33,15 +33,15 @@ func (m *Machine) noteRelayedMember(r *Request, owner Owner) {
 		return
 	}
 	e := m.entryOf(r.Group)
-	if e.move.relayed == nil {
-		e.move.relayed = map[string]time.Time{}
+	if e.migration.relayed == nil {
+		e.migration.relayed = map[string]time.Time{}
 	}
-	e.move.relayedAt = m.now
-	if len(e.move.relayed) < maxRelayedMembers && len(member) <= maxImportedID {
-		e.move.relayed[member] = m.now
+	e.migration.relayedAt = m.now
+	if len(e.migration.relayed) < maxRelayedMembers && len(member) <= maxImportedID {
+		e.migration.relayed[member] = m.now
 	}
 	if !r.Wait.Waited { // advancing wakes the request, which would come here again at once
-		m.advanceAt(e, later(e.move.polledAt.Add(watchInterval), m.now))
+		m.advanceAt(e, later(e.migration.polledAt.Add(watchInterval), m.now))
 	}
 }
 
@@ -53,7 +53,7 @@ func (m *Machine) RelayedMembers(id string) (members []string, isInherited bool)
 	if e == nil {
 		return nil, true
 	}
-	return slices.Collect(maps.Keys(e.move.relayed)), e.move.upstreamAt.IsZero()
+	return slices.Collect(maps.Keys(e.migration.relayed)), e.migration.upstreamAt.IsZero()
 }
 
 // awaitsAdoption reports whether the upstream group is polled for an adoption that is under way or may start by itself.
@@ -63,11 +63,11 @@ func (o Owner) awaitsAdoption() bool {
 
 // postponeAdoption is called when the sidecars are denied access to a group that they would adopt automatically.
 func (m *Machine) postponeAdoption(e *entry, err error) {
-	if !e.move.logged {
+	if !e.migration.logged {
 		m.log(slog.LevelWarn, "upstream denies access to the group, adoption postponed", e.id,
 			"err", err, "hint", HintFor(err))
 	}
-	e.move.allRelayed, e.move.logged = period{}, true
+	e.migration.allRelayed, e.migration.logged = period{}, true
 }
 
 // mayAdopt reports whether a group with the reason DirectMembers is a candidate for automatic adoption.
@@ -75,19 +75,19 @@ func (m *Machine) mayAdopt(e *entry) bool {
 	if m.lifecycle != running || m.Mode(e.id) != MirrorOffsets {
 		return false
 	}
-	return e.move.failure == nil || m.isDue(e, e.move.failedAt.Add(DeniedFor))
+	return e.migration.failure == nil || m.dueOrRevisit(e, e.migration.failedAt.Add(DeniedFor))
 }
 
 // mayAdoptEmpty reports whether a join may adopt the group if it is empty. Waiting AdoptAfter keeps a crashing direct
 // consumer from moving the group back and forth.
 func (m *Machine) mayAdoptEmpty(e *entry, owner Owner) bool {
-	quietSince := later(later(e.move.relayedAt, e.move.upstreamAt), m.startedAt)
+	quietSince := later(later(e.migration.relayedAt, e.migration.upstreamAt), m.startedAt)
 	return owner.Reason == DirectMembers && m.now.Sub(quietSince) >= AdoptAfter && m.mayAdopt(e)
 }
 
 // routeRelayedJoin has the group described before a join is relayed, if that could adopt it.
 func (m *Machine) routeRelayedJoin(r *Request, owner Owner) Decision {
-	if e := m.entryOf(r.Group); m.mayAdoptEmpty(e, owner) && e.demand.readSequence < m.ticket(r) {
+	if e := m.entryOf(r.Group); m.mayAdoptEmpty(e, owner) && e.demand.readEnd < m.ticket(r) {
 		r.Wait.Begin(m.now)
 		if until := r.Wait.Since.Add(silentAfter); m.now.Before(until) {
 			e.demand.intent = intentOf(r.Body)
@@ -99,7 +99,7 @@ func (m *Machine) routeRelayedJoin(r *Request, owner Owner) Decision {
 
 // adoptIfEmpty handles that description. The adoption replaces the local offsets, which predate the handover.
 func (m *Machine) adoptIfEmpty(e *entry, g *UpstreamGroup) {
-	e.demand.intent, e.demand.readSequence = noIntent, m.nextSequence()
+	e.demand.intent, e.demand.readEnd = noIntent, m.nextSequence()
 	if len(g.Members) == 0 && g.Holder == "" && !g.ExcludesClassic() && m.setOwner(e, Owner{Claiming, DirectMembers}) {
 		m.log(slog.LevelInfo, "group has no members upstream, adopting it", e.id)
 	}
@@ -117,23 +117,23 @@ func (m *Machine) rejectUntilAdopted(id string, owner Owner) Decision {
 	}
 	if owner.Reason == DirectMembers {
 		p.Hint = "stop the consumers that connect directly; the sidecars then adopt the group"
-		m.entryOf(id).move.neededAt = m.now
+		m.entryOf(id).migration.neededAt = m.now
 	}
 	return Decision{Verdict: Reject, Code: kerr.CoordinatorNotAvailable.Code, Reason: group.RejectOther, Problem: p}
 }
 
 // watchMembers starts an automatic adoption once all members have come through the sidecars for AdoptAfter.
 func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
-	e.move.logged = false
+	e.migration.logged = false
 	if !m.allMembersRelayed(e, g) || !g.Stable || g.Holder != "" {
-		e.move.allRelayed.end()
-		e.move.stalled = ""
+		e.migration.allRelayed.end()
+		e.migration.stalled = ""
 		return
 	}
 
-	e.move.allRelayed.begin(m.now)
+	e.migration.allRelayed.begin(m.now)
 	m.noteStalledMembers(e, g)
-	if e.move.allRelayed.length(m.now) < AdoptAfter || e.move.hasSilentMember() || e.move.stalled != "" {
+	if e.migration.allRelayed.length(m.now) < AdoptAfter || e.migration.hasSilentMember() || e.migration.stalled != "" {
 		return
 	}
 
@@ -144,9 +144,9 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 
 // noteStalledMembers records the stalled members that an automatic adoption waits for.
 func (m *Machine) noteStalledMembers(e *entry, g *UpstreamGroup) {
-	joinNeedsAdoption := m.now.Sub(e.move.neededAt) < AdoptAfter
+	joinNeedsAdoption := m.now.Sub(e.migration.neededAt) < AdoptAfter
 	if joinNeedsAdoption || m.cfg.StalledMembers == nil {
-		e.move.stalled = ""
+		e.migration.stalled = ""
 		return
 	}
 
@@ -158,10 +158,10 @@ func (m *Machine) noteStalledMembers(e *entry, g *UpstreamGroup) {
 		}
 	}
 
-	wasWaiting := e.move.stalled != ""
-	e.move.stalled = phrase.ShortList(names, ", ")
+	wasWaiting := e.migration.stalled != ""
+	e.migration.stalled = phrase.ShortList(names, ", ")
 	if len(names) > 0 && !wasWaiting {
-		m.log(slog.LevelWarn, "members are stalled, adoption postponed", e.id, "members", e.move.stalled,
+		m.log(slog.LevelWarn, "members are stalled, adoption postponed", e.id, "members", e.migration.stalled,
 			"hint", "run 'offset-sidecar groups explain GROUP'")
 	}
 }
@@ -181,7 +181,7 @@ func (mv *migration) hasSilentMember() bool {
 
 // allMembersRelayed reports whether every member of a group is known to use a sidecar.
 func (m *Machine) allMembersRelayed(e *entry, g *UpstreamGroup) bool {
-	mv, current := &e.move, map[string]bool{}
+	mv, current := &e.migration, map[string]bool{}
 	for _, id := range g.MemberIDs {
 		if _, isRelayed := mv.relayed[id]; isRelayed {
 			current[id] = true
@@ -204,5 +204,5 @@ func (m *Machine) allMembersRelayed(e *entry, g *UpstreamGroup) bool {
 
 // hasDirectMember reports whether some member has had time to come through a sidecar, and has not.
 func (m *Machine) hasDirectMember(e *entry, g *UpstreamGroup) bool {
-	return !m.allMembersRelayed(e, g) && e.move.someDirect.length(m.now) >= DirectMemberGrace
+	return !m.allMembersRelayed(e, g) && e.migration.someDirect.length(m.now) >= DirectMemberGrace
 }

@@ -32,8 +32,8 @@ const (
 
 // claim is the state of the placeholder member in one group.
 type claim struct {
-	phase claimPhase
-	Claim // set only while held
+	phase  claimPhase
+	member Claim // set only while held
 	// leftover means that a placeholder of this cluster may be in the group although the claim is not held. Kafka
 	// accepts no write of ours until it is replaced or removed.
 	leftover    bool
@@ -91,7 +91,7 @@ func (m *Machine) setClaimPhase(e *entry, phase claimPhase) {
 	}
 	e.claim.phase, e.claim.since, e.claim.inUse = phase, m.now, false
 	if phase != held {
-		e.claim.Claim = Claim{}
+		e.claim.member = Claim{}
 	}
 }
 
@@ -113,8 +113,8 @@ func (m *Machine) requestClaim(e *entry, owner Owner) {
 		m.goesUnclaimed(e):
 		m.setClaimPhase(e, unclaimed)
 	case e.claim.phase == granted:
-	case owner.Phase == Local && !m.isDue(e, e.claim.retryAt):
-	case owner != Owner{} || e.use.phase == refreshing || len(e.claim.waiting) > 0,
+	case owner.Phase == Local && !m.dueOrRevisit(e, e.claim.retryAt):
+	case owner != Owner{} || e.usage.phase == refreshing || len(e.claim.waiting) > 0,
 		e.claim.canTakeOver() && e.sync.phase == known && !m.atClaimLimit(info.InUse):
 		m.grant(e)
 	case info.InUse && !e.claim.inUse:
@@ -187,15 +187,15 @@ func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
 // A placeholder that joined without the members' topics and protocol would have to join again.
 func (m *Machine) awaitsSubscription(e *entry) bool {
 	isJoining := m.state.Info(e.id).InUse && !m.isConsuming(e.id)
-	return isJoining && m.lifecycle == running && !m.isDue(e, e.claim.since.Add(changeDelay))
+	return isJoining && m.lifecycle == running && !m.dueOrRevisit(e, e.claim.since.Add(changeDelay))
 }
 
-func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }
+func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.member} }
 
 func (m *Machine) joinAction(e *entry) *Action {
 	c := &e.claim
 	return &Action{
-		Kind: Join, Claim: c.Claim, Offer: m.offer(e), Predecessor: c.holderID, Protocol: c.protocol, Shared: len(c.waiting) > 0,
+		Kind: Join, Claim: c.member, Offer: m.offer(e), Predecessor: c.holderID, Protocol: c.protocol, Shared: len(c.waiting) > 0,
 	}
 }
 
@@ -220,7 +220,7 @@ func (m *Machine) finishJoin(e *entry, a *Action, r *Result) {
 	}
 	e.claim.offer, e.claim.protocol, e.claim.rebalancing, e.claim.renews = a.Offer, r.Protocol, false, false
 	m.setClaimPhase(e, held)
-	e.claim.Claim, e.claim.joined, e.claim.leftover, e.claim.err = r.Claim, true, false, nil
+	e.claim.member, e.claim.joined, e.claim.leftover, e.claim.err = r.Claim, true, false, nil
 	m.confirmClaim(e, a)
 	m.accessRestored(e)
 	if e.sync.rejected == nil && e.sync.phase == known && !e.sync.isBehind() {
@@ -236,7 +236,7 @@ func (m *Machine) confirmClaim(e *entry, a *Action) {
 }
 
 func (m *Machine) finishCheck(e *entry, a *Action) {
-	if a.Claim == (Claim{}) || a.Claim != e.claim.Claim {
+	if a.Claim == (Claim{}) || a.Claim != e.claim.member {
 		return
 	}
 	m.confirmClaim(e, a)

@@ -47,7 +47,7 @@ func (m *Machine) scheduleRecheck(e *entry, record importRecord) {
 		interval = min(max(recheckEvery, o.last.Sub(o.since)), DeniedFor)
 	}
 	recentlyDeleted := record.state == deleting && m.now.Sub(time.UnixMilli(record.at)) < forgetAfter
-	if (info.Exists || recentlyDeleted) && m.isDue(e, o.last.Add(interval)) {
+	if (info.Exists || recentlyDeleted) && m.dueOrRevisit(e, o.last.Add(interval)) {
 		o.denial = rechecking
 	}
 }

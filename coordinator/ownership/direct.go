@@ -79,8 +79,8 @@ func (m *Machine) whyExclusive(id string) string {
 // whyParked returns why the direct consumers that have joined a group must keep waiting, or "".
 func (m *Machine) whyParked(e *entry) string {
 	why := m.whyNoHandover(e)
-	if why == "" && e.move.postponed.hasLateMembers() {
-		return "these members did not give up their partitions in time: " + e.move.postponed.lateNames()
+	if why == "" && e.migration.postponed.hasLateMembers() {
+		return "these members did not give up their partitions in time: " + e.migration.postponed.lateNames()
 	}
 	return why
 }
@@ -124,11 +124,11 @@ func (m *Machine) wantsHandover(e *entry) bool {
 // handOverIfAwaited starts the handover of a Local group that direct consumers have joined. It returns the new owner.
 func (m *Machine) handOverIfAwaited(e *entry) Owner {
 	if len(e.claim.waiting) == 0 {
-		e.move.postponed.attempts = 0
+		e.migration.postponed.attempts = 0
 	}
 
 	switch {
-	case e.move.postponed.hasLateMembers():
+	case e.migration.postponed.hasLateMembers():
 		m.reviewLateMembers(e)
 		m.fenceLateMembers(e)
 	case e.sync.phase == known && m.wantsHandover(e):
@@ -144,12 +144,12 @@ func (m *Machine) startHandover(e *entry) {
 		next.Reason = TransactionsAndMembers
 	}
 
-	e.move.postponed.asking.end()
+	e.migration.postponed.asking.end()
 	if !m.setOwner(e, next) {
 		return
 	}
 
-	e.move.failure = nil
+	e.migration.failure = nil
 	m.log(slog.LevelInfo, "direct consumers have joined the group, handing it over", e.id,
 		"members", phrase.ShortList(e.claim.waiting, ", "),
 		"hint", "the sidecars adopt the group again once all its members connect through them")

@@ -41,14 +41,14 @@ func (u *usage) touch(now time.Time) { u.at, u.phase = now, inUse }
 // isUnused reports whether a group without members is due to be released.
 func (m *Machine) isUnused(e *entry) bool {
 	switch {
-	case e.use.phase != inUse:
+	case e.usage.phase != inUse:
 		return true
 	case e.claim.phase == queued && m.atClaimLimit(false):
-		return m.isDue(e, e.use.at.Add(unclaimedIdleAfter))
+		return m.dueOrRevisit(e, e.usage.at.Add(unclaimedIdleAfter))
 	case e.claim.phase == queued:
 		m.revisitAt(e, m.now.Add(unclaimedIdleAfter/2))
 	}
-	return m.isDue(e, e.use.at.Add(m.cfg.IdleAfter))
+	return m.dueOrRevisit(e, e.usage.at.Add(m.cfg.IdleAfter))
 }
 
 // isUnusedImport reports whether a group whose offsets are not mirrored can do without its claim.
@@ -61,18 +61,18 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 	info, s := m.state.Info(e.id), &e.sync
 	switch {
 	case info.InUse, info.Controlled:
-		e.use.touch(m.now)
+		e.usage.touch(m.now)
 	case !m.isMirrored(e.id):
 		if e.claim.isHeld() && (!info.Exists || m.isUnused(e)) {
 			return leaveAction(e)
 		}
-	case !info.Exists, !m.isUnused(e), !m.isDue(e, e.demand.until):
+	case !info.Exists, !m.isUnused(e), !m.dueOrRevisit(e, e.demand.until):
 	case !m.mayRelease(e, record) || len(s.changes) > 0 || s.transacting || e.obstacle.kind == denied:
 		m.revisitAt(e, m.now.Add(MaxRetry))
 	case m.now.Sub(s.readAt) > readFreshFor:
 		m.invalidate(e)
 		m.advanceAt(e, m.now)
-	case e.use.phase == usedByOthers:
+	case e.usage.phase == usedByOthers:
 		m.release(e, record, released)
 	default:
 		m.release(e, record, idle)
@@ -104,7 +104,7 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 	}
 	e.demand.imported.end()
 	if m.lifecycle != releasing {
-		e.pending, e.use.phase = pending{action: e.pending.action}, inUse
+		e.pending, e.usage.phase = pending{action: e.pending.action}, inUse
 	}
 	m.advanceAt(e, m.now)
 }
@@ -128,7 +128,7 @@ func (m *Machine) finishExistenceCheck(e *entry, a *Action, r *Result) {
 		return
 	}
 	m.succeed(e)
-	e.use.phase = inUse
+	e.usage.phase = inUse
 	record, info := m.importOf(e.id), m.state.Info(e.id)
 	deleted := r.Err == nil && r.Group.Type == api.NoGroup && a.cluster != "" && a.cluster == string(record.cluster)
 	unused := record.isReleased() && !info.InUse && !m.committedSince(e.id, record.at) && !m.isAwaited(e)
@@ -154,7 +154,7 @@ func (m *Machine) ReleaseAll(now time.Time) {
 	clear(m.failing)
 	for id := range m.scan.untracked {
 		if e := m.track(id); e != nil {
-			e.use.phase = usedByOthers
+			e.usage.phase = usedByOthers
 		}
 	}
 	m.advanceAll()
@@ -184,7 +184,7 @@ func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
 		return m.readAction(e, record)
 	}
 	// The delay lets the request that has caused an import be served first.
-	if upToDate && m.isMirrored(e.id) && m.mayRelease(e, record) && m.isDue(e, e.demand.imported.since.Add(changeDelay)) {
+	if upToDate && m.isMirrored(e.id) && m.mayRelease(e, record) && m.dueOrRevisit(e, e.demand.imported.since.Add(changeDelay)) {
 		m.release(e, record, released)
 	}
 	return nil
@@ -240,7 +240,7 @@ func (m *Machine) Releasing() ReleaseProgress {
 		if m.failing[e] {
 			failing++
 		}
-		if m.isMirrored(e.id) && (e.sync.isBehind() || e.sync.phase != known && e.use.phase != usedByOthers) {
+		if m.isMirrored(e.id) && (e.sync.isBehind() || e.sync.phase != known && e.usage.phase != usedByOthers) {
 			p.Unwritten++
 		}
 	}

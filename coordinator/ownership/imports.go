@@ -60,7 +60,7 @@ type demand struct {
 
 	imported     period        // the last import may be reused
 	readStart    uint64        // when the last successful Read began
-	readSequence uint64        // when it ended
+	readEnd      uint64        // when it ended
 	upstreamType api.GroupType // according to that Read
 }
 
@@ -173,7 +173,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	}
 	e := m.entryOf(r.Group)
 	e.obstacle.askedAt = m.now
-	if r.Wait.Ticket != 0 && e.demand.readSequence > r.Wait.Ticket && !m.isActiveTransactional(e.id) {
+	if r.Wait.Ticket != 0 && e.demand.readEnd > r.Wait.Ticket && !m.isActiveTransactional(e.id) {
 		if d, decided := m.routeAfterRead(e, wanted, newest); decided {
 			if e.isBlocked() && e.demand.intent == wanted { // other requests that still need a Read ask for it again
 				e.demand.intent = noIntent
@@ -333,15 +333,15 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 		}
 	case owner.Phase == Writing && m.lifecycle == running: // it has no offsets
 		return m.nextWriting(e)
-	case e.claim.isHeld() && (info.Exists || m.lifecycle == releasing || m.isDue(e, e.use.at.Add(unusedImportFor))):
+	case e.claim.isHeld() && (info.Exists || m.lifecycle == releasing || m.dueOrRevisit(e, e.usage.at.Add(unusedImportFor))):
 		return leaveAction(e)
 	case !info.Exists && record.state != notImported && m.lifecycle != releasing && m.Mode(e.id) != Passthrough:
-		if m.isDue(e, later(e.use.at, e.demand.imported.since).Add(unusedImportFor)) {
+		if m.dueOrRevisit(e, later(e.usage.at, e.demand.imported.since).Add(unusedImportFor)) {
 			m.editOrRetry(e, func(ed group.Editor) { m.forgetImport(ed, e.id) })
 		} else if m.wasJustImported(e) {
 			m.revisitAt(e, m.now.Add(changeDelay+m.now.Sub(e.demand.imported.since))) // a first join has no record yet
 		}
-	case e.use.phase == checkingExistence && m.lifecycle == running:
+	case e.usage.phase == checkingExistence && m.lifecycle == running:
 		return m.nextDescribe(e, 0)
 	default:
 		m.skipChanges(e)
@@ -351,9 +351,9 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 
 // needsOffsets reports whether a group that exists but is not current must be imported without waiting for a request.
 func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool {
-	abandoned := e.use.phase == longUnused || m.now.Sub(e.use.at) >= forgetAfter
+	abandoned := e.usage.phase == longUnused || m.now.Sub(e.usage.at) >= forgetAfter
 	switch {
-	case (owner.Phase != Local || e.use.phase == refreshing) && m.lifecycle != releasing:
+	case (owner.Phase != Local || e.usage.phase == refreshing) && m.lifecycle != releasing:
 		return true
 	case m.isRechecking(e) && m.lifecycle != releasing:
 		return true
@@ -388,10 +388,10 @@ func (m *Machine) forgetImport(ed group.Editor, id string) {
 
 func (m *Machine) readAction(e *entry, record importRecord) *Action {
 	committed, subscribed := m.state.GroupTopics(e.id)
-	beforeRelease := m.now.Sub(e.use.at) >= m.cfg.IdleAfter
+	beforeRelease := m.now.Sub(e.usage.at) >= m.cfg.IdleAfter
 	a := &Action{
 		Kind:             Read,
-		Claim:            e.claim.Claim,
+		Claim:            e.claim.member,
 		ProbeProtocol:    m.state.Info(e.id).ConsumerProtocol,
 		Topics:           append(committed, subscribed...),
 		ProbeOffsetTopic: m.hasFailedFor(e, NoOffsetsTopicTimeout),
@@ -441,7 +441,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 		m.succeed(e)
 	}
 	e.demand.intent, e.demand.upstreamType = noIntent, r.Group.Type
-	e.demand.readStart, e.demand.readSequence = a.sequence, m.nextSequence()
+	e.demand.readStart, e.demand.readEnd = a.sequence, m.nextSequence()
 }
 
 // noteClaim updates the claim from a description of the upstream group.

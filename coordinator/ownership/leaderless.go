@@ -72,12 +72,12 @@ func (m *Machine) rewindCheckIsDue(e *entry) bool {
 	if !m.hasUncheckedRewinds(e.id) || m.lifecycle != running || e.sync.batch != nil {
 		return false
 	}
-	return m.isDue(e, e.sync.readAt.Add(rewindCheckInterval))
+	return m.dueOrRevisit(e, e.sync.readAt.Add(rewindCheckInterval))
 }
 
 // checkRewinds settles the unchecked rewinds of the partitions that have a leader again.
 func (mg *merge) checkRewinds() {
-	m, id := mg.m, mg.e.id
+	m, id := mg.machine, mg.entry.id
 	for _, p := range mg.unchecked.partitions() {
 		local, exists := m.state.Offset(id, p, m.cfg.Topics)
 		isDeleted := !exists || local.Replaced || m.isUnknownTopic(p.Topic)
@@ -108,5 +108,5 @@ func (mg *merge) dropCheckedRewinds(ed group.Editor) {
 	for _, p := range mg.checked {
 		delete(mg.unchecked, p)
 	}
-	ed.Put(group.RewindsRecord, mg.e.id, mg.unchecked.encode())
+	ed.Put(group.RewindsRecord, mg.entry.id, mg.unchecked.encode())
 }

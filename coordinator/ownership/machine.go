@@ -123,15 +123,15 @@ type entry struct {
 	id     string
 	action *Action // in flight; nil if there is none
 
-	claim    claim     // claim.go
-	sync     syncState // sync.go
-	obstacle obstacle  // obstacle.go
-	retry    retry     // retry.go
-	demand   demand    // imports.go
-	pending  pending   // pending.go
-	move     migration // migration.go
-	use      usage     // idle.go
-	pauses   pauseCopy // pauses.go
+	claim     claim     // claim.go
+	sync      syncState // sync.go
+	obstacle  obstacle  // obstacle.go
+	retry     retry     // retry.go
+	demand    demand    // imports.go
+	pending   pending   // pending.go
+	migration migration // migration.go
+	usage     usage     // idle.go
+	pauses    pauseCopy // pauses.go
 
 	dueAt    time.Time // when to advance it again; zero if only an event can
 	dueOrder uint64    // orders the entries that have the same dueAt
@@ -259,7 +259,7 @@ func (m *Machine) Observe(now time.Time, records []group.Record) {
 			}
 			m.last = e
 		}
-		e.use.touch(now)
+		e.usage.touch(now)
 		if c.Topic == nil {
 			m.advanceSoon(e)
 		} else {
@@ -303,7 +303,7 @@ func (m *Machine) finish(e *entry, a *Action, r *Result) {
 	sessionExpired := a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession
 	expiredDuringJoin := a.Claim == Claim{} && IsNotMember(r.Err) // suspended between JoinGroup and SyncGroup
 	switch {
-	case a.Kind == Describe && e.use.phase == checkingExistence:
+	case a.Kind == Describe && e.usage.phase == checkingExistence:
 		m.finishExistenceCheck(e, a, r)
 	case a.Kind == Describe && r.Group.ReadDenied && m.Owner(e.id).awaitsAdoption():
 		m.actionFailed(e, a, &Result{Err: kerr.GroupAuthorizationFailed}) // its members could not be removed
@@ -420,8 +420,8 @@ func (m *Machine) next(e *entry) *Action {
 
 // nextLocal is next for a group whose members, if it has any, are in the sidecars.
 func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
-	if e.claim.isHeld() && m.isDue(e, e.claim.heartbeatAt) {
-		return &Action{Kind: Check, Claim: e.claim.Claim}
+	if e.claim.isHeld() && m.dueOrRevisit(e, e.claim.heartbeatAt) {
+		return &Action{Kind: Check, Claim: e.claim.member}
 	}
 	m.reimportDaily(e)
 	record := m.importOf(e.id)
@@ -471,7 +471,7 @@ func (m *Machine) entryOf(id string) *entry {
 	e := m.entries[id]
 	if e == nil {
 		e = &entry{id: id}
-		e.claim.confirmedAt, e.use.at, e.move.since = m.startedAt, m.now, m.now
+		e.claim.confirmedAt, e.usage.at, e.migration.since = m.startedAt, m.now, m.now
 		e.claim.hadGap = m.state.Lookup(group.GapRecord, id) != nil
 		if m.hasInheritedClaim(id) { // so that checkLapse notices if it expires before the first Read
 			e.claim.leftover, e.claim.confirmedAt = true, m.startedAt.Add(-heartbeatInterval)
@@ -499,7 +499,7 @@ func (m *Machine) isNeeded(e *entry) bool {
 		m.revisitAt(e, m.now.Add(unprotectedAfter/3)) // it is reported as unprotected until its members leave
 		return true
 	}
-	return e.claim.phase != unclaimed || e.pending.action != nil || !m.isDue(e, m.keepUntil(e))
+	return e.claim.phase != unclaimed || e.pending.action != nil || !m.dueOrRevisit(e, m.keepUntil(e))
 }
 
 func (m *Machine) forget(e *entry) {

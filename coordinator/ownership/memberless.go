@@ -28,7 +28,7 @@ func (m *Machine) needsNoClaim(id string) bool {
 // goesUnclaimed reports whether the placeholder should stay out of a memberless group for now.
 func (m *Machine) goesUnclaimed(e *entry) bool {
 	c := &e.claim
-	return m.needsNoClaim(e.id) && !c.renews && len(c.waiting) == 0 && m.isDue(e, c.wantedUntil)
+	return m.needsNoClaim(e.id) && !c.renews && len(c.waiting) == 0 && m.dueOrRevisit(e, c.wantedUntil)
 }
 
 // renewOffsets is called at each import of a memberless group, which is at least once a day. If the group has ever had
@@ -37,7 +37,7 @@ func (m *Machine) goesUnclaimed(e *entry) bool {
 // groups, it is enough to write the offsets again.
 func (m *Machine) renewOffsets(e *entry, g *UpstreamGroup) {
 	e.claim.renews = g.HadMembers && g.Holder == "" && m.now.Sub(m.scan.renewedAt[e.id]) >= RefreshEvery/2
-	if e.use.phase == refreshing && !g.HadMembers {
+	if e.usage.phase == refreshing && !g.HadMembers {
 		e.sync.phase = rewrite
 	}
 }

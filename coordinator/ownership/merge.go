@@ -42,7 +42,7 @@ func changedUpstream(base group.Base, upstream int64) bool {
 func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRecord, requested bool) bool {
 	current, transactional := m.isCurrent(e.id, record), m.Owner(e.id).Transactional()
 	claimed := r.Group.Holder != "" && !r.Group.Inherited
-	mg := merge{m: m, e: e, result: r, record: record, keptOut: claimed && !e.claim.hadGap}
+	mg := merge{machine: m, entry: e, result: r, record: record, keptOut: claimed && !e.claim.hadGap}
 	mg.gap = !claimed || !m.isMirrored(e.id)
 	if m.isMirrored(e.id) || !current { // other groups are imported only once
 		mg.compare()
@@ -66,7 +66,7 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 		return false
 	}
 	if requested && e.demand.intent > toFetch {
-		e.use.touch(m.now)
+		e.usage.touch(m.now)
 	}
 	if transactional && claimed { // open transactions are its own from now on
 		e.pending.offsets = nil
@@ -79,8 +79,8 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	if !current || requested && !transactional {
 		e.demand.imported.restart(m.now)
 	}
-	if e.use.phase == refreshing && len(mg.imports) > 0 {
-		e.use.phase = usedByOthers
+	if e.usage.phase == refreshing && len(mg.imports) > 0 {
+		e.usage.phase = usedByOthers
 	}
 	if !current && (m.needsNoClaim(e.id) || !m.state.Info(e.id).Exists) {
 		m.renewOffsets(e, &r.Group)
@@ -96,8 +96,8 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 
 // merge is the outcome of comparing a group's upstream offsets with its local ones.
 type merge struct {
-	m          *Machine
-	e          *entry
+	machine    *Machine
+	entry      *entry
 	result     *Result
 	record     importRecord // before the merge
 	keptOut    bool         // the placeholder has been in the group since the previous Read
@@ -119,14 +119,14 @@ type merge struct {
 
 // wasShared reports whether the local offsets have been compared with this upstream cluster before.
 func (mg *merge) wasShared() bool {
-	return mg.record.state != notImported && mg.record.isFrom(mg.m.cfg.UpstreamID())
+	return mg.record.state != notImported && mg.record.isFrom(mg.machine.cfg.UpstreamID())
 }
 
 // hasBases reports whether the group's base records apply. An older version does not delete them.
 func (mg *merge) hasBases() bool { return mg.wasShared() && !mg.record.isReleased() }
 
 func (mg *merge) compare() {
-	m, id, r := mg.m, mg.e.id, mg.result
+	m, id, r := mg.machine, mg.entry.id, mg.result
 	mg.unchecked = uncheckedRewinds{}
 	if mg.hasBases() {
 		mg.bases = m.state.Bases(id)
@@ -161,7 +161,7 @@ func (mg *merge) compare() {
 }
 
 func (mg *merge) comparePartition(o group.Offset) {
-	local, exists := mg.m.state.Offset(mg.e.id, o.Partition, mg.m.cfg.Topics)
+	local, exists := mg.machine.state.Offset(mg.entry.id, o.Partition, mg.machine.cfg.Topics)
 	if !exists {
 		local = group.Offset{Partition: o.Partition, Offset: none}
 	}
@@ -172,13 +172,13 @@ func (mg *merge) comparePartition(o group.Offset) {
 	case !known, recorded.Stored != o.Offset, !exists && o.Offset == none:
 		mg.stored = append(mg.stored, o)
 	case recorded.Sent != o.Offset: // that write may still arrive, so another must follow it
-		mg.m.addChange(mg.e, o.Partition, change{})
+		mg.machine.addChange(mg.entry, o.Partition, change{})
 	}
 	switch differs := local.Offset != o.Offset; {
 	case !mg.upstreamWins(base, local, exists, o):
-		foreign := changedUpstream(base, o.Offset) || mg.m.cfg.WhyPrivate(mg.e.id) != nil // as in a handover in import mode
-		if differs && exists && o.Offset != none && foreign && mg.m.isMirrored(mg.e.id) {
-			mg.overwritten = append(mg.overwritten, group.NewMove(o, local.Offset, mg.m.now))
+		foreign := changedUpstream(base, o.Offset) || mg.machine.cfg.WhyPrivate(mg.entry.id) != nil // as in a handover in import mode
+		if differs && exists && o.Offset != none && foreign && mg.machine.isMirrored(mg.entry.id) {
+			mg.overwritten = append(mg.overwritten, group.NewMove(o, local.Offset, mg.machine.now))
 		}
 	case mg.assumesRewind(base, local, o):
 		mg.rewind(local, o)
@@ -197,11 +197,13 @@ func (mg *merge) comparePartition(o group.Offset) {
 }
 
 // onlyOwnTransactions reports whether nothing but the group's own transactions can have changed its upstream offsets.
-func (mg *merge) onlyOwnTransactions() bool { return mg.keptOut && mg.m.Owner(mg.e.id).Transactional() }
+func (mg *merge) onlyOwnTransactions() bool {
+	return mg.keptOut && mg.machine.Owner(mg.entry.id).Transactional()
+}
 
 // mayHaveFetched reports whether members may have a partition's offset: they read its topic, and it was not pending.
 func (mg *merge) mayHaveFetched(p group.Partition) bool {
-	_, withheld := mg.e.pending.offsets[p]
+	_, withheld := mg.entry.pending.offsets[p]
 	return !withheld && slices.Contains(mg.subscribed, p.Topic)
 }
 
@@ -209,7 +211,7 @@ func (mg *merge) baseOf(local, upstream group.Offset) group.Base {
 	base, known := mg.bases[local.Partition]
 	// No one else changes a claimed group's offsets. One that differs from its base is a transaction's outcome, was
 	// mirrored by an older version, or comes from a broker that is out of date.
-	accounted := known || local.Offset != none || len(mg.bases) == 0 && mg.e.pending.offsets == nil
+	accounted := known || local.Offset != none || len(mg.bases) == 0 && mg.entry.pending.offsets == nil
 	ours := mg.onlyOwnTransactions() || mg.keptOut && accounted && upstream.Offset != none
 	switch {
 	case mg.record.isReleased() && mg.record.covers(local):
@@ -224,12 +226,12 @@ func (mg *merge) baseOf(local, upstream group.Offset) group.Base {
 
 // upstreamWins reports whether the local offset is replaced by a copy of the upstream one, or deleted like it.
 func (mg *merge) upstreamWins(base group.Base, local group.Offset, exists bool, o group.Offset) bool {
-	transactional := mg.m.Owner(mg.e.id).Transactional()
+	transactional := mg.machine.Owner(mg.entry.id).Transactional()
 	switch {
 	case !exists:
 		return mg.record.state != deleting || changedUpstream(base, o.Offset)
 	case local.Replaced: // an unchanged upstream offset is ours, written just after the topic was recreated
-		return changedUpstream(base, o.Offset) || transactional || !mg.m.isCurrent(mg.e.id, mg.record)
+		return changedUpstream(base, o.Offset) || transactional || !mg.machine.isCurrent(mg.entry.id, mg.record)
 	case local.Imported:
 		return !sameOffset(local, o)
 	case sameOffset(local, o): // only a copy is replaced by the outcome of another client's transaction
@@ -238,10 +240,10 @@ func (mg *merge) upstreamWins(base group.Base, local group.Offset, exists bool, 
 		return mg.record.isReleased()
 	case !mg.wasShared() && !mg.record.isReleased(): // a group that was private keeps its own offsets
 		return false
-	case o.Offset == none && mg.e.sync.changes[o.Partition].committed: // it may repeat the base in a recreated topic
+	case o.Offset == none && mg.entry.sync.changes[o.Partition].committed: // it may repeat the base in a recreated topic
 		return false
-	case local.Offset < o.Offset && mg.e.sync.changes[o.Partition].committed && mg.record.isImported() &&
-		mg.m.isMemberless(mg.e.id):
+	case local.Offset < o.Offset && mg.entry.sync.changes[o.Partition].committed && mg.record.isImported() &&
+		mg.machine.isMemberless(mg.entry.id):
 		return false // it may be a rewind of progress that the base does not show
 	}
 	return resolve(base, local.Offset, o.Offset) == o.Offset || mg.assumesRewind(base, local, o)
@@ -254,7 +256,7 @@ func sameOffset(local, upstream group.Offset) bool {
 
 // apply writes the records. If a failover keeps only the first of them, the next Read comes to the same result.
 func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
-	m, id := mg.m, mg.e.id
+	m, id := mg.machine, mg.entry.id
 	if mg.rejoin {
 		m.removeMembers(ed, id, "its upstream offsets may have changed while it was not claimed")
 	}
@@ -297,7 +299,7 @@ func (mg *merge) logOverwritten() {
 		for _, move := range chunk {
 			lost = append(lost, fmt.Sprintf("%s-%d=%d", move.Topic, move.Partition, move.From))
 		}
-		mg.m.log(slog.LevelWarn, "local offsets will overwrite the group's upstream offsets", mg.e.id,
+		mg.machine.log(slog.LevelWarn, "local offsets will overwrite the group's upstream offsets", mg.entry.id,
 			"partitions", len(mg.overwritten), "upstream_offsets", strings.Join(lost, " "),
 			"hint", "'offset-sidecar groups explain' gives the command that restores them")
 	}

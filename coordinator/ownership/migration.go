@@ -70,7 +70,7 @@ func (m *Machine) setOwner(e *entry, owner Owner) bool {
 }
 
 func (m *Machine) enterPhase(e *entry, owner Owner) {
-	mv := &e.move
+	mv := &e.migration
 	mv.since, mv.polledAt, mv.awaited, mv.logged, mv.allRelayed = m.now, time.Time{}, "", false, period{}
 	mv.postponed.late = nil
 	mv.stalled = ""
@@ -154,7 +154,7 @@ func (m *Machine) Migrate(now time.Time, id string, to Phase, client string) err
 	if !m.setOwner(e, next) {
 		return errDiskFull
 	}
-	e.move.failure, e.move.configWarning = nil, ""
+	e.migration.failure, e.migration.configWarning = nil, ""
 	if to != from.Phase {
 		m.log(slog.LevelInfo, "group migration started", id,
 			"from", from.Phase.String(), "to", to.String(), "client", client)
@@ -165,16 +165,16 @@ func (m *Machine) Migrate(now time.Time, id string, to Phase, client string) err
 // Failure returns why the group's last migration was cancelled, or nil if it was not or that was long ago.
 func (m *Machine) Failure(now time.Time, id string) error {
 	e := m.entries[id]
-	if e == nil || now.Sub(e.move.failedAt) >= failureShownFor && !isTopicDenied(e.move.failure) {
+	if e == nil || now.Sub(e.migration.failedAt) >= failureShownFor && !isTopicDenied(e.migration.failure) {
 		return nil
 	}
-	return e.move.failure
+	return e.migration.failure
 }
 
 // ConfigWarning returns why a recent migration did not copy all of the group's configuration, or "".
 func (m *Machine) ConfigWarning(now time.Time, id string) string {
-	if e := m.entries[id]; e != nil && now.Sub(e.move.configWarnedAt) < DeniedFor {
-		return e.move.configWarning
+	if e := m.entries[id]; e != nil && now.Sub(e.migration.configWarnedAt) < DeniedFor {
+		return e.migration.configWarning
 	}
 	return ""
 }
@@ -182,13 +182,13 @@ func (m *Machine) ConfigWarning(now time.Time, id string) string {
 // warnOfConfig logs that a migration did not copy all of the group's configuration, and sets its ConfigWarning.
 func (m *Machine) warnOfConfig(e *entry, message string, err error, hint string) {
 	m.log(slog.LevelWarn, message, e.id, "err", err, "hint", hint)
-	e.move.configWarning, e.move.configWarnedAt = fmt.Sprintf("%s (%v); %s", message, err, hint), m.now
+	e.migration.configWarning, e.migration.configWarnedAt = fmt.Sprintf("%s (%v); %s", message, err, hint), m.now
 }
 
 // WasJustAdopted reports whether a group was adopted so recently that its members may still be rejoining.
 func (m *Machine) WasJustAdopted(now time.Time, id string) bool {
 	e := m.entries[id]
-	return e != nil && now.Sub(e.move.adoptedAt) < justAdoptedFor
+	return e != nil && now.Sub(e.migration.adoptedAt) < justAdoptedFor
 }
 
 // AwaitsUpstream is what Awaited returns during an upstream outage. It is a wire constant: the CLI compares it.
@@ -206,7 +206,7 @@ func (m *Machine) Awaited(now time.Time, id string) string {
 	case m.isUpstreamHung(e):
 		return AwaitsUpstream
 	}
-	return e.move.awaited
+	return e.migration.awaited
 }
 
 // isUpstreamHung reports whether the entry's own actions have had no response for hungAfter, or a first Join for
@@ -234,16 +234,16 @@ func (m *Machine) evictsLater(r *Request, phase Phase) bool {
 		return m.state.Info(r.Group).MixedProtocols
 	}
 	e := m.entries[r.Group]
-	return phase == Adopting && e != nil && e.move.mixed
+	return phase == Adopting && e != nil && e.migration.mixed
 }
 
 // warnIfSlow logs, once, the members that have held up a migration for long.
 func (m *Machine) warnIfSlow(e *entry) {
 	awaited := m.Awaited(m.now, e.id)
-	if awaited == "" || awaited == AwaitsUpstream || e.move.logged || !m.isDue(e, e.move.since.Add(slowMigration)) {
+	if awaited == "" || awaited == AwaitsUpstream || e.migration.logged || !m.dueOrRevisit(e, e.migration.since.Add(slowMigration)) {
 		return
 	}
-	e.move.logged = true
+	e.migration.logged = true
 	if m.Owner(e.id).Phase == Returning {
 		m.log(slog.LevelWarn, "handover is waiting for members to give up their partitions", e.id, "members", awaited,
 			"hint", "members do that when they poll; stop any that are stuck, or, if no direct consumer is waiting, "+
@@ -279,8 +279,8 @@ func (m *Machine) checkHandoverTimeout(e *entry) {
 	if evicted := phase == Writing || phase == Returning && m.state.Info(e.id).Members == 0; !evicted {
 		return
 	}
-	e.move.evicted.begin(m.now)
-	if m.lifecycle == releasing || !m.isDue(e, e.move.evicted.since.Add(HandoverTimeout)) {
+	e.migration.evicted.begin(m.now)
+	if m.lifecycle == releasing || !m.dueOrRevisit(e, e.migration.evicted.since.Add(HandoverTimeout)) {
 		return
 	}
 	why := "no response"
@@ -308,7 +308,7 @@ func (m *Machine) keepLocal(e *entry) bool {
 
 func (m *Machine) cancelHandover(e *entry, why error) {
 	if m.keepLocal(e) {
-		e.move.failure, e.move.failedAt = why, m.now
+		e.migration.failure, e.migration.failedAt = why, m.now
 		m.log(slog.LevelError, "handover failed, the group stays in the sidecars", e.id, "err", why)
 	}
 }
@@ -394,7 +394,7 @@ func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
 	case g.Type == api.StreamsGroup:
 		m.log(slog.LevelInfo, "classic consumer is joining an empty streams group, relaying its requests", e.id)
 	case reason == DirectMembers:
-		e.move.failure = nil
+		e.migration.failure = nil
 		m.log(slog.LevelInfo, "group has members upstream, relaying its requests", e.id,
 			"members", phrase.ShortList(g.Members, ", "),
 			"hint", "the sidecars adopt the group once all its members connect through them")
@@ -410,7 +410,7 @@ func (m *Machine) nextRelayed(e *entry, owner Owner) *Action {
 	switch {
 	case (owner.Reason.upstreamOnly() || m.mayAdoptEmpty(e, owner)) && m.wantsImport(e):
 		return m.nextDescribe(e, 0)
-	case owner.Reason == DirectMembers && m.now.Sub(e.move.relayedAt) < ClaimSession && m.mayAdopt(e):
+	case owner.Reason == DirectMembers && m.now.Sub(e.migration.relayedAt) < ClaimSession && m.mayAdopt(e):
 		return m.nextDescribe(e, watchInterval)
 	}
 	return nil
@@ -418,7 +418,7 @@ func (m *Machine) nextRelayed(e *entry, owner Owner) *Action {
 
 func (m *Machine) nextDescribe(e *entry, interval time.Duration) *Action {
 	m.warnIfSlow(e)
-	if m.mayRetry(e) && m.isDue(e, e.move.polledAt.Add(interval)) && m.acquireSlot(e) {
+	if m.mayRetry(e) && m.dueOrRevisit(e, e.migration.polledAt.Add(interval)) && m.acquireSlot(e) {
 		return &Action{Kind: Describe}
 	}
 	return nil
@@ -426,12 +426,12 @@ func (m *Machine) nextDescribe(e *entry, interval time.Duration) *Action {
 
 func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 	m.succeed(e)
-	afterOutage := m.now.Sub(e.move.polledAt) >= hungAfter
-	e.move.polledAt = m.now
+	afterOutage := m.now.Sub(e.migration.polledAt) >= hungAfter
+	e.migration.polledAt = m.now
 	switch owner := m.Owner(e.id); {
 	case owner.Phase == Adopting:
 		if afterOutage { // the members could not leave meanwhile
-			e.move.since = m.now
+			e.migration.since = m.now
 		}
 		if g.Holder != "" { // a placeholder from an earlier claim counts as a member until it expires
 			g.Members, g.MemberIDs = append(g.Members, g.Holder), append(g.MemberIDs, "")
@@ -441,7 +441,7 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 		}
 	case owner.Phase != Upstream:
 	case owner.Reason.upstreamOnly():
-		e.demand.intent, e.demand.readSequence = noIntent, m.nextSequence()
+		e.demand.intent, e.demand.readEnd = noIntent, m.nextSequence()
 		e.obstacle.group = g
 		if !g.ExcludesClassic() { // it was deleted, and its id is free
 			m.forgetGroup(e.id)
@@ -458,7 +458,7 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 // mayContinueAdoption reports whether the upstream members have left. It cancels an adoption that cannot succeed, and
 // an automatic one that a direct consumer would hold up.
 func (m *Machine) mayContinueAdoption(e *entry, owner Owner, g *UpstreamGroup) bool {
-	e.move.awaited, e.move.mixed = strings.Join(g.Members, ", "), g.HasClassicMembers
+	e.migration.awaited, e.migration.mixed = strings.Join(g.Members, ", "), g.HasClassicMembers
 	switch {
 	case g.Type == api.ShareGroup || g.Type == api.StreamsGroup:
 		m.adoptionFailed(e, errors.New(g.conflict()))
@@ -466,7 +466,7 @@ func (m *Machine) mayContinueAdoption(e *entry, owner Owner, g *UpstreamGroup) b
 		return true
 	case owner.Reason == DirectMembers && m.hasDirectMember(e, g):
 		m.log(slog.LevelInfo, "a member has not come through a sidecar, adoption postponed", e.id,
-			"members", e.move.awaited, "hint", "it connects directly, or has died and its session has not expired yet")
+			"members", e.migration.awaited, "hint", "it connects directly, or has died and its session has not expired yet")
 		m.cancelAdoption(e)
 	default:
 		e.obstacle.set(noObstacle, m.now)
@@ -492,7 +492,7 @@ func (m *Machine) adoptionFailed(e *entry, err error) {
 		e.claim.leftover = false
 	}
 	m.cancelAdoption(e)
-	e.move.failure, e.move.failedAt = err, m.now
+	e.migration.failure, e.migration.failedAt = err, m.now
 }
 
 // nextClaiming is next for a group in the phase Claiming. Once the placeholder is in it, no one else gets
@@ -500,12 +500,12 @@ func (m *Machine) adoptionFailed(e *entry, err error) {
 func (m *Machine) nextClaiming(e *entry) *Action {
 	m.warnIfSlow(e)
 	switch {
-	case !m.mayRetry(e) || !m.isDue(e, e.move.polledAt.Add(pollInterval)) || !m.acquireSlot(e):
+	case !m.mayRetry(e) || !m.dueOrRevisit(e, e.migration.polledAt.Add(pollInterval)) || !m.acquireSlot(e):
 		return nil
 	case e.sync.phase == known && !e.claim.isHeld():
 		return m.joinAction(e)
 	}
-	return &Action{Kind: Read, Claim: e.claim.Claim, WithConfig: e.claim.isHeld()}
+	return &Action{Kind: Read, Claim: e.claim.member, WithConfig: e.claim.isHeld()}
 }
 
 func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
@@ -516,7 +516,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	delete(m.failing, e)
 	m.noteClaim(e, &r.Group)
 	if !m.mayContinueAdoption(e, owner, &r.Group) {
-		e.move.polledAt = m.now
+		e.migration.polledAt = m.now
 		return
 	}
 	if !e.claim.isHeld() || !a.WithConfig {
@@ -536,7 +536,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 		return
 	}
 	m.enterPhase(e, next)
-	e.move, e.retry, e.obstacle, e.claim.hadGap = migration{adoptedAt: m.now}, retry{}, obstacle{}, false
+	e.migration, e.retry, e.obstacle, e.claim.hadGap = migration{adoptedAt: m.now}, retry{}, obstacle{}, false
 	e.claim.wantedUntil = m.now.Add(membersExpectedFor)
 	e.demand.imported.restart(m.now)
 	if configErr != nil {
@@ -546,7 +546,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 		}
 		m.warnOfConfig(e, "cannot copy the group's configuration from the upstream cluster", configErr, hint)
 	}
-	e.use.touch(m.now)
+	e.usage.touch(m.now)
 	e.sync.phase, e.sync.readAt = known, m.now
 	m.notePending(e, r)
 	m.log(slog.LevelInfo, "group migrated to the sidecars", e.id, "offsets", len(r.Offsets))
@@ -593,7 +593,7 @@ func (m *Machine) adoptConfig(ed group.Editor, id string, config map[string]*str
 func (m *Machine) forgetGroup(id string) bool {
 	if e := m.entries[id]; e != nil {
 		e.claim.readsAfter = m.nextSequence() // a Read in flight may still return its offsets
-		e.move.failure = nil
+		e.migration.failure = nil
 	}
 	return m.edit(func(ed group.Editor) {
 		ed.DeleteGroup(id)

@@ -248,7 +248,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	m.invalidate(e)
 	m.fail(e, a, errOthers)
 	delete(m.failing, e)
-	e.demand.readStart, e.demand.readSequence = a.sequence, m.nextSequence()
+	e.demand.readStart, e.demand.readEnd = a.sequence, m.nextSequence()
 	e.demand.imported, e.claim.hadGap = period{}, true
 	if record.state == deleting && !info.Exists {
 		m.abandonDeletion(e)
@@ -261,7 +261,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	if len(g.Members) > 0 && g.Type != api.ShareGroup && m.readsUpstreamTopics(e.id) {
 		m.edit(func(ed group.Editor) { m.removeMembers(ed, e.id, "others use the group in the upstream cluster") })
 	}
-	if record.state == idle && e.use.phase == refreshing { // they keep its offsets from expiring
+	if record.state == idle && e.usage.phase == refreshing { // they keep its offsets from expiring
 		m.release(e, record, released)
 	} else if current {
 		if record.state == deleting && m.isMirrored(e.id) {
@@ -368,8 +368,8 @@ func (m *Machine) keepUntil(e *entry) time.Time {
 		return e.demand.until
 	}
 	at := later(later(e.demand.until, e.demand.imported.since.Add(ImportValidFor)), e.pending.keepUntil())
-	at = later(at, later(later(e.move.failedAt, e.move.configWarnedAt).Add(DeniedFor), e.move.relayedAt.Add(ClaimSession)))
-	at = later(at, e.move.upstreamAt.Add(AdoptAfter))
+	at = later(at, later(later(e.migration.failedAt, e.migration.configWarnedAt).Add(DeniedFor), e.migration.relayedAt.Add(ClaimSession)))
+	at = later(at, e.migration.upstreamAt.Add(AdoptAfter))
 	switch o := &e.obstacle; {
 	case o.kind == noObstacle, o.blocks() && !o.isReportedAsBlocked():
 	case o.kind < denied:

@@ -75,7 +75,7 @@ func (m *Machine) pausesAreDue(e *entry) bool {
 		return false
 	}
 	answered := local == c.sent && (local == c.stored || c.rejected != nil)
-	return !answered || m.lifecycle == running && m.isDue(e, c.sentAt.Add(pauseRewriteEvery))
+	return !answered || m.lifecycle == running && m.dueOrRevisit(e, c.sentAt.Add(pauseRewriteEvery))
 }
 
 func (m *Machine) finishWritePauses(e *entry, a *Action, rejected error) {

@@ -45,7 +45,7 @@ func (p *postponement) lateNames() string {
 
 // postponeIfLate postpones the automatic handover of a KIP-848 group once its time is up.
 func (m *Machine) postponeIfLate(e *entry) {
-	postponed := &e.move.postponed
+	postponed := &e.migration.postponed
 
 	// KIP-848 members are asked only after the classic ones have left.
 	if !m.state.Info(e.id).MixedProtocols {
@@ -53,7 +53,7 @@ func (m *Machine) postponeIfLate(e *entry) {
 	}
 
 	wait := firstHandoverWait << min(postponed.attempts, maxWaitDoublings)
-	if !m.isDue(e, e.move.since.Add(wait)) {
+	if !m.dueOrRevisit(e, e.migration.since.Add(wait)) {
 		return
 	}
 	if !m.keepLocal(e) {
@@ -74,7 +74,7 @@ func (m *Machine) postponeIfLate(e *entry) {
 // reviewLateMembers forgets the late members that have left, and retries the handover if none remain. The others are
 // asked for their partitions only while they alone prevent it.
 func (m *Machine) reviewLateMembers(e *entry) {
-	postponed := &e.move.postponed
+	postponed := &e.migration.postponed
 	maps.DeleteFunc(postponed.late, func(member, _ string) bool {
 		_, isMember := m.state.RebalanceTimeoutOf(e.id, member)
 		return !isMember
@@ -93,12 +93,12 @@ func (m *Machine) reviewLateMembers(e *entry) {
 // noteLateMember is called before a request is routed. If it shows that the last late member has revoked its
 // partitions, the handover is retried at once, or that member would get them back and be late again.
 func (m *Machine) noteLateMember(e *entry, req kmsg.Request) {
-	if e == nil || !e.move.postponed.hasLateMembers() {
+	if e == nil || !e.migration.postponed.hasLateMembers() {
 		return
 	}
 
 	if hasComplied(req) {
-		delete(e.move.postponed.late, api.MemberOf(req))
+		delete(e.migration.postponed.late, api.MemberOf(req))
 	}
 	m.reviewLateMembers(e)
 }
@@ -125,17 +125,17 @@ func ReportsPartitions(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
 // isAskingSender reports whether a postponed handover asks the sender of a request for its partitions. The entry may
 // be nil.
 func (e *entry) isAskingSender(req kmsg.Request) bool {
-	if e == nil || !e.move.postponed.asking.holds {
+	if e == nil || !e.migration.postponed.asking.holds {
 		return false
 	}
-	_, isLate := e.move.postponed.late[api.MemberOf(req)]
+	_, isLate := e.migration.postponed.late[api.MemberOf(req)]
 	return isLate
 }
 
 // fenceLateMembers removes the late members once all have exceeded their rebalance timeout, as Kafka would. It retries
 // the handover in the same step, before any of them can rejoin and get partitions.
 func (m *Machine) fenceLateMembers(e *entry) {
-	postponed := &e.move.postponed
+	postponed := &e.migration.postponed
 
 	// While a Read is due, the direct consumers may have left.
 	if !postponed.asking.holds || e.sync.phase != known {
@@ -147,7 +147,7 @@ func (m *Machine) fenceLateMembers(e *entry) {
 		timeout, _ := m.state.RebalanceTimeoutOf(e.id, member)
 		longest = max(longest, timeout)
 	}
-	if !m.isDue(e, postponed.asking.since.Add(noticeDelay+longest)) {
+	if !m.dueOrRevisit(e, postponed.asking.since.Add(noticeDelay+longest)) {
 		return
 	}
 

@@ -101,14 +101,14 @@ func (mg *merge) assumesRewind(base group.Base, local, upstream group.Offset) bo
 		return false
 	}
 
-	last := mg.m.lastRecovery()
+	last := mg.machine.lastRecovery()
 	if changedUpstream(base, upstream.Offset) {
 		return mg.record.isUnreadSince(last.at)
 	}
 
 	// A rewind to the base itself leaves no trace, so a replica that may lag assumes one. Under a denial, the base is
 	// merely the last offset that could be mirrored.
-	return mg.record.isUnreadSince(last.laggedAt) && !mg.m.wasDenied(mg.e.id, local.Topic, last.laggedAt)
+	return mg.record.isUnreadSince(last.laggedAt) && !mg.machine.wasDenied(mg.entry.id, local.Topic, last.laggedAt)
 }
 
 var errNoLogStart = errors.New("none of the group's partitions reports its first offset; check their leaders")
@@ -123,7 +123,7 @@ func (mg *merge) rewind(local, upstream group.Offset) {
 	case len(mg.result.LogStarts) == 0:
 		mg.err = errNoLogStart
 	case !known:
-		mg.m.log(slog.LevelWarn, "using the upstream offset of a partition whose first offset cannot be read", mg.e.id,
+		mg.machine.log(slog.LevelWarn, "using the upstream offset of a partition whose first offset cannot be read", mg.entry.id,
 			"topic", local.Topic, "partition", local.Index, "local", local.Offset, "upstream", upstream.Offset,
 			"hint", "the offset is checked once the partition has a leader")
 		mg.unchecked[upstream.Partition] = upstream.Offset

@@ -74,7 +74,7 @@ func (m *Machine) mayRetry(e *entry) bool {
 	case !e.claim.isHeld() && e.obstacle.trouble == "" && m.state.Info(e.id).InUse:
 		wait = min(wait, MaxRetryInUse)
 	}
-	return m.isDue(e, e.retry.last.Add(wait))
+	return m.dueOrRevisit(e, e.retry.last.Add(wait))
 }
 
 // errDiskFull is reported when a step needs a record that cannot be written.

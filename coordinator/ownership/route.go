@@ -272,7 +272,7 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 	case m.isActiveTransactional(r.Group) && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)):
 		return m.awaitOrTimeout(m.entryOf(r.Group), r) // the handover may be cancelled
 	case m.setOwner(m.entryOf(r.Group), Owner{Returning, as}): // an application continues with the new protocol
-		m.entryOf(r.Group).move.failure = nil
+		m.entryOf(r.Group).migration.failure = nil
 		m.log(slog.LevelInfo, "migrating group to the upstream cluster", r.Group, "client", r.ClientID,
 			"why", "it is becoming a streams group, which only the upstream cluster can serve")
 	}
@@ -306,7 +306,7 @@ func (m *Machine) routeAfterDescribe(r *Request) Decision {
 	e, wanted := m.entryOf(r.Group), intentOf(r.Body)
 	g := e.obstacle.group
 	switch {
-	case e.demand.readSequence < m.ticket(r):
+	case e.demand.readEnd < m.ticket(r):
 		e.demand.intent = wanted
 		return m.awaitOrTimeout(e, r)
 	case g == nil || !g.ExcludesClassic(): // its record could not be deleted

@@ -160,7 +160,7 @@ func (m *Machine) scanGroup(id string) (weight int) {
 		}
 	case m.now.Sub(usedAt) < m.cfg.IdleAfter:
 		if e := m.track(id); e != nil {
-			e.use.at = usedAt
+			e.usage.at = usedAt
 		}
 	case m.isMirrored(id):
 		m.scan.backlog = append(m.scan.backlog, id)
@@ -188,14 +188,14 @@ func (m *Machine) periodicWork() {
 	room := m.cfg.MaxBacklog - dormant
 	for ; room > 0 && len(s.backlog) > 0 && !m.lifecycle.awaitsStart(); s.backlog = s.backlog[1:] {
 		if id := s.backlog[0]; m.entries[id] == nil && m.track(id) != nil {
-			m.entries[id].use.phase = longUnused
+			m.entries[id].usage.phase = longUnused
 			room--
 		}
 	}
 	room = min(room, maxJoining/4-m.claims.inPhase[granted])
 	for ; room > 0 && len(s.released) > 0 && m.lifecycle == running && len(m.failing) == 0; s.released = s.released[1:] {
 		if id := s.released[0]; m.importOf(id).isReleased() && m.track(id) != nil {
-			m.entries[id].use.phase = checkingExistence
+			m.entries[id].usage.phase = checkingExistence
 			room--
 		}
 	}
@@ -205,7 +205,7 @@ func (m *Machine) periodicWork() {
 			return
 		}
 		if !m.wasUsedAgain(g) && m.track(g.id) != nil {
-			m.entries[g.id].use.phase = refreshing
+			m.entries[g.id].usage.phase = refreshing
 			room--
 		}
 	}

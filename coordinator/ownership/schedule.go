@@ -80,10 +80,10 @@ type pacing struct {
 func (m *Machine) CommitsWait(now time.Time) { m.pacing.until = now.Add(pacedFor) }
 
 // isUrgent reports whether something waits for the entry's next action.
-func (m *Machine) isUrgent(e *entry) bool { return m.isAwaited(e) || m.isChangingHands(e) }
+func (m *Machine) isUrgent(e *entry) bool { return m.isAwaited(e) || m.holdsUpMigrationOrStop(e) }
 
-// isChangingHands reports whether a migration, or this sidecar's stop, waits for the entry's next action.
-func (m *Machine) isChangingHands(e *entry) bool {
+// holdsUpMigrationOrStop reports whether a migration, or this sidecar's stop, waits for the entry's next action.
+func (m *Machine) holdsUpMigrationOrStop(e *entry) bool {
 	phase := m.Owner(e.id).Phase
 	isMigrating := phase != Local && phase != Upstream
 	return isMigrating || m.lifecycle == releasing || m.isFlushing(e)
@@ -212,8 +212,8 @@ func (m *Machine) dispatch() {
 	}
 }
 
-// isDue reports whether a time has come. If not, it calls revisitAt.
-func (m *Machine) isDue(e *entry, at time.Time) bool {
+// dueOrRevisit reports whether a time has come. If not, it calls revisitAt.
+func (m *Machine) dueOrRevisit(e *entry, at time.Time) bool {
 	m.revisitAt(e, at)
 	return !at.After(m.now)
 }

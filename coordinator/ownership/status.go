@@ -88,7 +88,7 @@ func (m *Machine) updateStatus() (dormant int) {
 		}
 		if e.obstacle.trouble != "" {
 			h.Troubled++
-		} else if e.use.phase != inUse && e.obstacle.kind < denied {
+		} else if e.usage.phase != inUse && e.obstacle.kind < denied {
 			dormant++
 		}
 		h.Lag = max(h.Lag, e.sync.behind.length(m.now))
@@ -200,8 +200,8 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	}
 	o, owner := &e.obstacle, m.Owner(id)
 	c := Conflict{Occupied: o.isReportedAsBlocked(), Trouble: o.trouble, Unprotected: e.claim.unprotected}
-	if e.move.failure != nil && now.Sub(e.move.failedAt) < DeniedFor {
-		c.MigrationError = e.move.failure.Error()
+	if e.migration.failure != nil && now.Sub(e.migration.failedAt) < DeniedFor {
+		c.MigrationError = e.migration.failure.Error()
 	}
 	if e.claim.isHeld() && owner.Phase == Local && m.Mode(id) != Off {
 		c.Exclusive = m.whyExclusive(id)
@@ -209,7 +209,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 			c.Exclusive, c.Parked = m.whyParked(e), phrase.ShortList(e.claim.waiting, ", ")
 		}
 	}
-	c.AdoptionAwaits = e.move.stalled
+	c.AdoptionAwaits = e.migration.stalled
 	c.Deleting = m.importOf(id).state == deleting && m.isMirrored(id) && !m.state.Info(id).Exists
 	if o.hasReaders() {
 		if c.SeenAt = o.last; o.kind != otherSidecars {

@@ -177,7 +177,7 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 	if !mirrored {
 		m.skipChanges(e)
 	}
-	copyDue := func() bool { return s.batch == nil && s.transacting && m.isDue(e, s.copyAt) }
+	copyDue := func() bool { return s.batch == nil && s.transacting && m.dueOrRevisit(e, s.copyAt) }
 	switch {
 	case !mirrored && (s.phase == known || e.claim.phase != granted):
 		return nil, false
@@ -194,7 +194,7 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 		e.claim.leftover && len(e.claim.waiting) > 0:
 		m.revisitAt(e, m.now.Add(FirstRetry)) // a write would remove the placeholder, and let others in
 	case m.pausesAreDue(e):
-		a = &Action{Kind: WritePauses, Claim: e.claim.Claim, Pauses: m.state.ExportPauses(e.id)}
+		a = &Action{Kind: WritePauses, Claim: e.claim.member, Pauses: m.state.ExportPauses(e.id)}
 	case s.batch != nil, len(s.changes) > 0 && m.writeIsDue(e, owner):
 		if m.acquireSlot(e) {
 			if a = m.nextWrite(e, owner); a == nil {
@@ -217,10 +217,10 @@ func (m *Machine) writeIsDue(e *entry, owner Owner) bool {
 	// Only a transactional group's requests wait for writes. Any other group counts as awaited for seconds after a
 	// request has waited for a Read, and would have each of its commits copied in that time.
 	holdsUpRequest := owner.Transactional() && m.isAwaited(e)
-	if e.sync.overdue || holdsUpRequest || m.isChangingHands(e) {
+	if e.sync.overdue || holdsUpRequest || m.holdsUpMigrationOrStop(e) {
 		return true
 	}
-	return m.isDue(e, e.sync.wroteAt.Add(m.writeInterval()))
+	return m.dueOrRevisit(e, e.sync.wroteAt.Add(m.writeInterval()))
 }
 
 // hasChangesBefore reports whether a commit from before the given sequence number has yet to be written.
@@ -323,7 +323,7 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 			return &Action{Kind: Check, Topics: old}
 		}
 	}
-	a, size := &Action{Kind: Write, Claim: e.claim.Claim}, 0
+	a, size := &Action{Kind: Write, Claim: e.claim.member}, 0
 	for p, c := range s.batch {
 		o, exists := m.state.Offset(e.id, p, m.cfg.Topics)
 		switch usable := exists && !o.Replaced; {

@@ -57,8 +57,8 @@ func (m *Machine) whyOffsetsStayLocal(id string) *group.Problem {
 		return nil
 	case m.isDenied(e):
 		return &group.Problem{Cause: fmt.Sprintf("%s (%v)", cannotRead, e.obstacle.err), Hint: HintFor(e.obstacle.err)}
-	case isTopicDenied(e.move.failure) && m.now.Sub(e.move.failedAt) < DeniedFor:
-		err = e.move.failure
+	case isTopicDenied(e.migration.failure) && m.now.Sub(e.migration.failedAt) < DeniedFor:
+		err = e.migration.failure
 	default:
 		return nil
 	}
@@ -163,7 +163,7 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 	case m.isDenied(e):
 		return timeout(r.Body)
 	case !commits && record.isReleased(): // a fetch needs no import
-	case e.isBlocked() && e.demand.readSequence > m.ticket(r):
+	case e.isBlocked() && e.demand.readEnd > m.ticket(r):
 		m.advanceSoon(e)
 		if e.obstacle.kind != otherSidecars {
 			return Decision{Verdict: RelayOnce}
@@ -186,7 +186,7 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 	if code := m.state.CheckMember(r.Body, m.cfg.Topics); code != 0 {
 		return Decision{Verdict: Reject, Code: code, NotMember: true}
 	}
-	return Decision{Verdict: RelayOffsets, Claim: e.claim.Claim}
+	return Decision{Verdict: RelayOffsets, Claim: e.claim.member}
 }
 
 // addsTransactionalMember reports whether req is a join, without a member id or epoch, for a transactional group. It
@@ -228,12 +228,12 @@ func (m *Machine) Committed(now time.Time, r *Request, as Claim, resp *kmsg.TxnO
 	if e.dueAt.IsZero() && e.action == nil {
 		m.advanceSoon(e)
 	}
-	sameClaim := as == e.claim.Claim && !e.isRunning(Join)
+	sameClaim := as == e.claim.member && !e.isRunning(Join)
 	if resp == nil || api.HasError(resp, 0) {
 		e.sync.noTransactionYet = false
 	}
 	if resp == nil {
-		if as.MemberID == e.claim.MemberID {
+		if as.MemberID == e.claim.member.MemberID {
 			m.loseClaim(e)
 			m.advanceSoon(e)
 		}
@@ -271,7 +271,7 @@ func (m *Machine) routeAgain(r *Request) Decision {
 // noteTransaction schedules a copy of a transaction's outcome.
 func (m *Machine) noteTransaction(e *entry, member string) {
 	s := &e.sync
-	e.use.touch(m.now)
+	e.usage.touch(m.now)
 	if !s.transacting && m.lifecycle != releasing {
 		s.transacting, s.copyAt = true, later(s.copyAt, m.now.Add(min(m.cfg.MirrorEvery, time.Second)))
 		m.advanceAt(e, s.copyAt)
