@@ -44,6 +44,8 @@ type Claim struct {
 	Generation int32
 }
 
+func (c Claim) isZero() bool { return c == Claim{} }
+
 // Action is work for the upstream cluster. Each must be answered by one call to [Machine.Finish].
 type Action struct {
 	Kind  ActionKind
@@ -142,9 +144,15 @@ type UpstreamGroup struct {
 	Inherited    bool     // a lost cluster of this name left that placeholder, so it has not kept that cluster out
 }
 
+// hasOwnPlaceholder reports whether this sidecar cluster's placeholder is in the group.
+func (g *UpstreamGroup) hasOwnPlaceholder() bool { return g.Holder != "" }
+
 // ExcludesClassic reports whether a consumer with the classic protocol, such as the placeholder, must not join.
 func (g *UpstreamGroup) ExcludesClassic() bool {
-	return g.Type == api.ShareGroup || g.Type == api.StreamsGroup || g.Type == api.ConsumerGroup && len(g.Members) > 0
+	if g.Type == api.ConsumerGroup {
+		return len(g.Members) > 0
+	}
+	return g.Type == api.ShareGroup || g.Type == api.StreamsGroup
 }
 
 // isEmptyStreamsGroup reports whether Kafka would make the group a classic one if a classic member joined it. Only a
@@ -168,4 +176,10 @@ func ErrorDeadline(err error) (time.Duration, bool) {
 		return LoadTimeout, true
 	}
 	return RejectionTimeout, api.IsRejection(err)
+}
+
+// isResponse reports whether an error is a code from the upstream cluster, rather than a failure to reach it.
+func isResponse(err error) bool {
+	_, responded := ErrorDeadline(err)
+	return responded
 }

@@ -20,164 +20,33 @@ const (
 	readFreshFor      = time.Second // how old a Read may be when the claim is made or released
 )
 
-// claimPhase is how far a group's claim has come.
-type claimPhase uint8
-
-const (
-	unclaimed claimPhase = iota
-	queued               // waiting for the claim budget
-	granted              // the placeholder may join, or is joining
-	held                 // the placeholder is in the group, and its member id is known
-)
-
-// claim is the state of the placeholder member in one group.
-type claim struct {
-	phase  claimPhase
-	member Claim // set only while held
-	// leftover means that a placeholder of this cluster may be in the group although the claim is not held. Kafka
-	// accepts no write of ours until it is replaced or removed.
-	leftover    bool
-	joined      bool      // this activation has had the claim before
-	hadGap      bool      // the group may have been without a placeholder since the last Read began; see putGap
-	fenced      bool      // someone else took the placeholder over, and may still have it
-	offer       Offer     // as of the last Join
-	since       time.Time // when the phase began
-	confirmedAt time.Time // the last heartbeat, Read or lapse; the next lapse is ClaimSession later
-	heartbeatAt time.Time
-	readsAfter  uint64 // a Read with a lower sequence number predates a lapse or the deletion of the group
-	inUse       bool   // while queued: it is in the queue of groups with members
-
-	// Reasons to claim a group that has never had a member (memberless.go).
-	wantedUntil time.Time // members are about to join
-	renews      bool      // its upstream offsets would expire
-
-	protocol    string // that the upstream group has selected
-	rebalancing bool   // the upstream group waits for the placeholder to rejoin
-
-	// As of the last Read.
-	holderID    string   // the placeholder's member id
-	waiting     []string // the direct consumers that it keeps from reading
-	classicOnly bool     // the upstream cluster lacks KIP-848; known only if any are waiting
-
-	err         error     // why the upstream cluster rejected the last join
-	retryAt     time.Time // when to try again after that
-	missing     period    // the group has members but no claim
-	unprotected string    // why, once that is reported
-}
-
-func (c *claim) isHeld() bool { return c.phase == held }
-
 // hasFreshClaim reports whether a group's claim is held and cannot have lapsed unnoticed, as while a machine sleeps.
 func (m *Machine) hasFreshClaim(id string) bool {
 	e := m.entries[id]
 	return e != nil && e.claim.isHeld() && m.elapsed(e.claim.confirmedAt) < ClaimSession
 }
 
-// canTakeOver reports whether the leftover placeholder is this activation's own, so that a Join returns at once.
-func (c *claim) canTakeOver() bool { return c.leftover && c.joined }
+// unclaim returns a group's claim to the budget. It does not remove the placeholder.
+func (m *Machine) unclaim(e *entry) { e.claim.becomeUnclaimed(&m.claims, m.now) }
 
-// claimBudget limits the number of claims. Groups without members may use three quarters of it.
-type claimBudget struct {
-	inPhase       [held + 1]int
-	inUse, unused []*entry // queues; may include entries that no longer wait
-}
-
-func (m *Machine) setClaimPhase(e *entry, phase claimPhase) {
-	if e.claim.phase != unclaimed {
-		m.claims.inPhase[e.claim.phase]--
-	}
-	if phase != unclaimed {
-		m.claims.inPhase[phase]++
-	}
-	e.claim.phase, e.claim.since, e.claim.inUse = phase, m.now, false
-	if phase != held {
-		e.claim.member = Claim{}
-	}
-}
-
-// atClaimLimit reports whether there is no claim left for a group with or without members.
-func (m *Machine) atClaimLimit(inUse bool) bool {
-	limit := m.cfg.MaxClaims
-	if !inUse {
-		limit = limit * 3 / 4
-	}
-	return m.claims.inPhase[granted]+m.claims.inPhase[held] >= limit
-}
-
-// requestClaim queues the entry for a claim if it needs one.
-func (m *Machine) requestClaim(e *entry, owner Owner) {
-	info := m.state.Info(e.id)
-	switch {
-	case e.claim.phase == held:
-	case !info.Exists || m.lifecycle == releasing && len(e.claim.waiting) == 0 || m.isUnusedImport(e, info),
-		m.goesUnclaimed(e):
-		m.setClaimPhase(e, unclaimed)
-	case e.claim.phase == granted:
-	case owner.Phase == Local && !m.dueOrRevisit(e, e.claim.retryAt):
-	case owner != Owner{} || e.usage.phase == refreshing || len(e.claim.waiting) > 0,
-		e.claim.canTakeOver() && e.sync.phase == known && !m.atClaimLimit(info.InUse):
-		m.grant(e)
-	case info.InUse && !e.claim.inUse:
-		m.setClaimPhase(e, queued)
-		e.claim.inUse, m.claims.inUse = true, append(m.claims.inUse, e)
-	case e.claim.phase == unclaimed:
-		m.setClaimPhase(e, queued)
-		m.claims.unused = append(m.claims.unused, e)
-	}
-}
-
-// grant lets the placeholder join. Others may have used the group while it waited, so it is read again.
-func (m *Machine) grant(e *entry) {
-	m.setClaimPhase(e, granted)
-	if !e.isRunning(Read) && m.now.Sub(e.sync.vacantAt) > readFreshFor {
-		m.invalidate(e)
-	}
-}
-
-// grantClaims serves the queues: first groups with members, then the others, most recent first.
-func (m *Machine) grantClaims() {
-	c := &m.claims
-	for len(c.inUse) > 0 && !m.atClaimLimit(true) && c.inPhase[granted] < maxJoining {
-		e := c.inUse[0]
-		c.inUse[0], c.inUse = nil, c.inUse[1:]
-		m.grantQueued(e)
-	}
-	for len(c.unused) > 0 && !m.atClaimLimit(false) && c.inPhase[granted] < maxJoining/2 {
-		n := len(c.unused) - 1
-		e := c.unused[n]
-		c.unused[n], c.unused = nil, c.unused[:n]
-		m.grantQueued(e)
-	}
-}
-
-// pruneClaimQueues removes the entries that no longer wait. At the claim limit, nothing else would.
-func (m *Machine) pruneClaimQueues() {
-	c := &m.claims
-	c.inUse = slices.DeleteFunc(c.inUse, func(e *entry) bool { return e.claim.phase != queued })
-	c.unused = slices.DeleteFunc(c.unused, func(e *entry) bool { return e.claim.phase != queued || e.claim.inUse })
-}
-
-func (m *Machine) grantQueued(e *entry) {
-	if e.claim.phase == queued {
-		m.grant(e)
-		m.advance(e)
-	}
-}
-
-// nextClaim returns the Join that makes the claim, updates its offer or ends a rebalance, if one is needed. During a
-// handover the placeholder does not rejoin, so that Kafka keeps direct consumers parked. For a group that should
-// have no placeholder, it returns a Leave.
+// nextClaim returns the Join that makes the claim, updates its offer or ends a rebalance, if one is needed. For a group
+// that should have no placeholder, it returns a Leave.
 func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
-	c := &e.claim
-	if (c.isHeld() || c.leftover) && m.goesUnclaimed(e) {
+	if e.claim.mayBeInGroup() && m.goesUnclaimed(e) {
 		m.noteGap(e)
 		return leaveAction(e)
 	}
-	if c.phase == granted && owner.Phase == Local && m.awaitsSubscription(e) {
-		return nil
+
+	if e.claim.phase == granted {
+		if owner.Phase == Local && m.awaitsSubscription(e) {
+			return nil
+		}
+		return m.joinAction(e)
 	}
-	mayRejoin := c.isHeld() && m.lifecycle == running && owner.Phase == Local
-	if c.phase == granted || mayRejoin && (c.rebalancing || !c.offer.equal(m.offer(e))) {
+
+	// During a handover the placeholder does not rejoin, so that Kafka keeps direct consumers parked.
+	mayRejoin := e.claim.isHeld() && m.lifecycle == running && owner.Phase == Local
+	if mayRejoin && (e.claim.rebalancing || !e.claim.offer.equal(m.offer(e))) {
 		return m.joinAction(e)
 	}
 	return nil
@@ -193,16 +62,24 @@ func (m *Machine) awaitsSubscription(e *entry) bool {
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.member} }
 
 func (m *Machine) joinAction(e *entry) *Action {
-	c := &e.claim
 	return &Action{
-		Kind: Join, Claim: c.member, Offer: m.offer(e), Predecessor: c.holderID, Protocol: c.protocol, Shared: len(c.waiting) > 0,
+		Kind:        Join,
+		Claim:       e.claim.member,
+		Offer:       m.offer(e),
+		Predecessor: e.claim.holderID,
+		Protocol:    e.claim.protocol,
+		Shared:      e.claim.hasWaitingConsumers(),
 	}
 }
 
 // subscription returns the topics that the placeholder should subscribe to.
 func (m *Machine) subscription(e *entry) []string {
 	committed, subscribed := m.state.GroupTopics(e.id)
-	topics := slices.Compact(slices.Sorted(slices.Values(append(committed, subscribed...))))
+	topics := slices.Concat(committed, subscribed)
+	slices.Sort(topics)
+	topics = slices.Compact(topics)
+
+	// Kafka does not delete offsets in subscribed topics.
 	for _, p := range e.sync.toDelete {
 		if i, found := slices.BinarySearch(topics, p.Topic); found {
 			topics = slices.Delete(topics, i, i+1)
@@ -211,19 +88,21 @@ func (m *Machine) subscription(e *entry) []string {
 	return topics
 }
 
+// finishJoin handles a successful Join, after which the claim is held.
 func (m *Machine) finishJoin(e *entry, a *Action, r *Result) {
-	if e.claim.hadGap || r.Shared { // only a Read under the claim is final
+	// Others may have committed or joined since the last Read. Only a Read under the claim is final.
+	if e.claim.hadGap || r.Shared {
 		m.invalidate(e)
 	}
 	if e.claim.renews && m.needsNoClaim(e.id) {
-		m.scan.renewedAt[e.id] = m.now
+		m.scan.noteRenewal(e.id, m.now)
 	}
-	e.claim.offer, e.claim.protocol, e.claim.rebalancing, e.claim.renews = a.Offer, r.Protocol, false, false
-	m.setClaimPhase(e, held)
-	e.claim.member, e.claim.joined, e.claim.leftover, e.claim.err = r.Claim, true, false, nil
+
+	e.claim.becomeHeld(&m.claims, m.now, a.Offer, r)
 	m.confirmClaim(e, a)
 	m.accessRestored(e)
-	if e.sync.rejected == nil && e.sync.phase == known && !e.sync.isBehind() {
+
+	if e.sync.rejected == nil && e.sync.isUpToDate() {
 		m.mirrorSucceeded(e)
 	}
 }
@@ -231,47 +110,60 @@ func (m *Machine) finishJoin(e *entry, a *Action, r *Result) {
 // confirmClaim notes that the upstream cluster has accepted a request from the placeholder.
 func (m *Machine) confirmClaim(e *entry, a *Action) {
 	if e.claim.isHeld() {
-		e.claim.confirmedAt, e.claim.heartbeatAt = a.startedAt, m.now.Add(m.heartbeatIntervalOf(e))
+		e.claim.confirm(a.startedAt, m.now.Add(m.heartbeatIntervalOf(e)))
 	}
 }
 
+// finishCheck renews the claim after a successful heartbeat.
 func (m *Machine) finishCheck(e *entry, a *Action) {
-	if a.Claim == (Claim{}) || a.Claim != e.claim.member {
+	// A Check without a member has only refreshed topics, and one for an earlier member says nothing about this one.
+	if a.Claim.isZero() || a.Claim != e.claim.member {
 		return
 	}
 	m.confirmClaim(e, a)
+
+	// A heartbeat shows that the coordinator is reachable, but not that it would accept what it has rejected.
 	if m.failing[e] {
 		m.succeed(e)
 	}
 }
 
+// finishLeave is called once the placeholder is out of the group, which is the last step of a handover.
 func (m *Machine) finishLeave(e *entry) {
-	e.claim.leftover, e.claim.holderID, e.claim.waiting = false, "", nil
-	if e.claim.isHeld() {
-		m.setClaimPhase(e, unclaimed)
-	}
+	e.claim.noteLeft(&m.claims, m.now)
 	if m.Owner(e.id).Phase == Vacating {
 		m.finishVacating(e)
 	}
 }
 
+// noteClaim updates the claim from a description of the upstream group.
+func (m *Machine) noteClaim(e *entry, g *UpstreamGroup) {
+	if e.claim.isHeld() && !g.hasOwnPlaceholder() {
+		m.status.ClaimsLost++
+		m.lapse(e)
+	}
+	e.claim.noteDescription(g, m.now)
+}
+
 // loseClaim discards the placeholder's member id. The group is read again before anything is written.
 func (m *Machine) loseClaim(e *entry) {
-	e.claim.leftover = true
-	m.setClaimPhase(e, unclaimed)
+	e.claim.becomeLeftover(&m.claims, m.now)
 	m.invalidate(e)
-	m.dropChanges(e) // the comparison finds them again; keeping them through an outage would double their memory
+
+	// The comparison finds the changes again. Keeping them through an outage would double their memory.
+	m.dropChanges(e)
 }
 
 // joinRejected handles an error code that is unlikely to pass soon. Plain commits are mirrored without a claim.
 func (m *Machine) joinRejected(e *entry, err error) {
-	wait := MaxRetry
-	if e.claim.err == nil { // a consumer may have been faster, which the next Read shows
-		wait = FirstRetry
-	} else {
-		m.setTrouble(e, "the upstream cluster rejects the group's claim: "+err.Error())
+	// The first rejection may only mean that a consumer was faster, which the next Read shows.
+	if e.claim.rejection == nil {
+		e.claim.noteJoinRejected(err, m.now.Add(FirstRetry))
+		return
 	}
-	e.claim.err, e.claim.retryAt = err, m.now.Add(wait)
+
+	m.setTrouble(e, "the upstream cluster rejects the group's claim: "+err.Error())
+	e.claim.noteJoinRejected(err, m.now.Add(MaxRetry))
 }
 
 // IsNotMember reports whether an error means that the placeholder's member id or generation is no longer valid.
@@ -284,46 +176,69 @@ func IsNotMember(err error) bool {
 
 // claimRejected handles an error for which IsNotMember is true.
 func (m *Machine) claimRejected(e *entry, err error) {
+	e.claim.noteNotMember(err)
 	if errors.Is(err, kerr.UnknownMemberID) {
 		m.status.ClaimsLost++
 	}
-	e.claim.fenced = errors.Is(err, kerr.FencedInstanceID)
-	if errors.Is(err, kerr.IllegalGeneration) { // the group has rebalanced without the placeholder
+	if errors.Is(err, kerr.IllegalGeneration) {
+		// The group has rebalanced without the placeholder.
 		m.noteGap(e)
 	}
-	if m.now.Sub(e.claim.since) < FirstRetry && m.now.Sub(e.claim.confirmedAt) < FirstRetry {
-		m.fail(e, &Action{Kind: Join, startedAt: m.now}, err) // it may reject the next one too
+
+	// If a new claim is rejected at once, the next one may be too. Without a backoff, the joins would never pause.
+	wasJustMade := m.now.Sub(e.claim.since) < FirstRetry && m.now.Sub(e.claim.confirmedAt) < FirstRetry
+	if wasJustMade {
+		m.fail(e, &Action{Kind: Join, startedAt: m.now}, err)
 	}
+
 	m.lapse(e)
 }
 
 // noteGap records that others may have used the group, even if the next Read finds the placeholder in it.
 func (m *Machine) noteGap(e *entry) {
 	if !e.claim.hadGap && !m.Owner(e.id).Phase.IsUpstream() {
-		m.edit(func(ed group.Editor) { putGap(ed, e.id, true) })
+		m.edit(func(ed group.Editor) { putGap(ed, e.id) })
 	}
-	e.claim.hadGap = true
+	e.claim.openGap()
 }
 
-// checkLapse abandons a claim whose session may have expired. That includes a leftover placeholder, and a granted claim
-// that has not been made in time. It runs before each action and each request.
+// checkLapse abandons a claim whose session may have expired. It runs before each action and each request.
 func (m *Machine) checkLapse(e *entry) {
-	c := &e.claim
-	reliedOn := c.phase >= granted || c.leftover && e.obstacle.kind != denied
-	if !reliedOn || m.elapsed(c.confirmedAt) < ClaimSession {
+	if !m.mayHaveLapsed(e) {
 		return
 	}
-	if c.phase == granted && !c.leftover && m.elapsed(c.since) < ClaimSession {
-		return
-	}
-	if c.isHeld() {
+
+	if e.claim.isHeld() {
 		m.log(slog.LevelInfo, "claim may have expired, checking for upstream changes", e.id)
 		m.status.ClaimsLost++
 	}
-	if e.action != nil && !m.failedRecently(e) { // the process was paused, so the upstream has not had time to respond
+
+	// A lapse without a failure means that this process was suspended. The upstream cluster has not had time to
+	// respond, so requests must not take it for silent and go ahead.
+	if e.action != nil && !m.failedRecently(e) {
 		e.action.waitingSince = m.now
 	}
+
 	m.lapse(e)
+}
+
+// mayHaveLapsed reports whether a group relies on a placeholder that has not been confirmed for a whole session. That
+// includes a leftover placeholder, and a granted claim that has not been made in time.
+func (m *Machine) mayHaveLapsed(e *entry) bool {
+	c := &e.claim
+
+	// A denied group is served without a claim anyway.
+	reliesOnLeftover := c.leftover && e.obstacle.kind != denied
+	reliesOnPlaceholder := c.phase == granted || c.phase == held || reliesOnLeftover
+	if !reliesOnPlaceholder || m.elapsed(c.confirmedAt) < ClaimSession {
+		return false
+	}
+
+	// A placeholder that has yet to join has no session, so its time counts from the grant.
+	if c.phase == granted && !c.leftover {
+		return m.elapsed(c.since) >= ClaimSession
+	}
+	return true
 }
 
 // hasInheritedClaim reports whether a group without an entry presumably has the previous active sidecar's placeholder.
@@ -335,10 +250,14 @@ func (m *Machine) hasInheritedClaim(id string) bool {
 // It also checks a group with members that the startup scan has not reached yet.
 func (m *Machine) checkClaim(id string) *entry {
 	e := m.entries[id]
-	if e == nil && m.hasInheritedClaim(id) && m.elapsed(m.startedAt) >= ClaimSession-heartbeatInterval &&
-		m.state.Info(id).InUse {
-		e = m.entryOf(id)
+	if e == nil && m.hasInheritedClaim(id) {
+		// The placeholder's last heartbeat may have been a whole interval before this activation.
+		mayHaveExpired := m.elapsed(m.startedAt) >= ClaimSession-heartbeatInterval
+		if mayHaveExpired && m.state.Info(id).InUse {
+			e = m.entryOf(id)
+		}
 	}
+
 	if e != nil {
 		m.checkLapse(e)
 	}
@@ -355,14 +274,16 @@ func (m *Machine) elapsed(then time.Time) time.Duration {
 // deletion is pending or the disk is full.
 func (m *Machine) lapse(e *entry) {
 	m.loseClaim(e)
-	e.demand.imported.end()
-	e.claim.confirmedAt, e.claim.readsAfter = m.now, m.nextSequence()
+	e.claim.noteLapse(m.now, m.nextSequence())
+	e.demand.expireImport()
+
 	if record := m.importOf(e.id); record.isImported() {
 		m.markStale(e, record)
 	}
 	m.advanceSoon(e)
 }
 
+// markStale records that a mirrored group must be compared before it is served again. Other groups are never compared.
 func (m *Machine) markStale(e *entry, record importRecord) {
 	if m.isMirrored(e.id) && !m.Owner(e.id).Phase.IsUpstream() {
 		m.edit(func(ed group.Editor) { m.putImport(ed, e.id, record.with(stale, m.now.UnixMilli())) })

@@ -90,7 +90,7 @@ func (m *Machine) finishDeletion(e *entry) {
 
 // endDeletion ends the state deleting. It reports false if the disk is full.
 func (m *Machine) endDeletion(e *entry) bool {
-	e.demand.imported.end()
+	e.demand.expireImport()
 	e.pending.action = nil // it may return the deleted offsets
 	m.wake(e.id)
 	return m.editOrRetry(e, func(ed group.Editor) {

@@ -43,7 +43,7 @@ func (m *Machine) isUnused(e *entry) bool {
 	switch {
 	case e.usage.phase != inUse:
 		return true
-	case e.claim.phase == queued && m.atClaimLimit(false):
+	case e.claim.phase == queued && m.atClaimLimit(withoutMembers):
 		return m.dueOrRevisit(e, e.usage.at.Add(unclaimedIdleAfter))
 	case e.claim.phase == queued:
 		m.revisitAt(e, m.now.Add(unclaimedIdleAfter/2))
@@ -102,7 +102,7 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 	if state == idle {
 		m.addIdle(idleGroup{e.id, at})
 	}
-	e.demand.imported.end()
+	e.demand.expireImport()
 	if m.lifecycle != releasing {
 		e.pending, e.usage.phase = pending{action: e.pending.action}, inUse
 	}
@@ -145,7 +145,7 @@ func (m *Machine) ReleaseAll(now time.Time) {
 		if e.obstacle.kind == denied {
 			e.obstacle.denial = probation // once more
 		}
-		e.retry = retry{}
+		e.retry.reset()
 		if e.sync.transacting {
 			e.sync.transacting = false
 			m.invalidate(e)
@@ -166,11 +166,11 @@ func (m *Machine) ReleaseAll(now time.Time) {
 // nextRelease is next for a group that is up to date upstream, or cannot be, while the last sidecar stops.
 func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
 	if m.keepsClaim(e) {
-		m.setClaimPhase(e, unclaimed)
+		m.unclaim(e)
 		return nil
 	}
 	if e.claim.isHeld() || e.claim.leftover && e.retry.failures == 0 && !m.isDenied(e) {
-		if !m.mayRetry(e) {
+		if !m.dueOrRevisit(e, m.retryAt(e)) {
 			return nil
 		}
 		return leaveAction(e)

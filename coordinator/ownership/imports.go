@@ -1,7 +1,6 @@
 package ownership
 
 import (
-	"cmp"
 	"iter"
 	"time"
 
@@ -20,49 +19,6 @@ const (
 	maxImportedID   = 1 << 10           // Kafka allows longer group ids, but not in all requests that an import needs
 	unusedImportFor = 100 * time.Second // until the import record of a group that was never created is deleted
 )
-
-// intent is what a waiting request wants to do with a group that has to be imported. Higher ones take precedence.
-type intent uint8
-
-const (
-	noIntent intent = iota
-	toFetch         // the upstream cluster can serve this, so that a lag monitor does not cause claims
-	toCommit
-	toJoinConsumer // with KIP-848
-	toJoinClassic
-)
-
-func (i intent) joins() bool { return i >= toJoinConsumer }
-
-func intentOf(req kmsg.Request) intent {
-	switch joins, _ := api.Joins(req); {
-	case joins && req.Key() == int16(kmsg.JoinGroup):
-		return toJoinClassic
-	case joins:
-		return toJoinConsumer
-	case api.TraitsOf(req).WritesOffsets:
-		return toCommit
-	case api.TraitsOf(req).Fetches:
-		return toFetch
-	}
-	return noIntent
-}
-
-// demand describes the requests that wait for a group.
-type demand struct {
-	until    time.Time // when the last of them times out
-	intent   intent    // the highest of those that wait for an import
-	topics   []string
-	topicIDs [][16]byte
-
-	timedOut   timedOutFetches
-	timedOutAt time.Time // when a fetch last timed out
-
-	imported     period        // the last import may be reused
-	readStart    uint64        // when the last successful Read began
-	readEnd      uint64        // when it ended
-	upstreamType api.GroupType // according to that Read
-}
 
 // importOf returns a group's import record, as stale if the lapse record applies to it.
 func (m *Machine) importOf(id string) importRecord {
@@ -85,11 +41,6 @@ func (m *Machine) putImport(ed group.Editor, id string, r importRecord) {
 // until the group exists, because direct consumers may use the group first.
 func (m *Machine) isCurrent(id string, r importRecord) bool {
 	return (r.state == deleting || r.isImported() && m.state.Info(id).Exists) && r.isFrom(m.cfg.UpstreamID())
-}
-
-// wasJustImported reports whether the last import is less than ImportValidFor old. The entry may be nil.
-func (m *Machine) wasJustImported(e *entry) bool {
-	return e != nil && e.demand.imported.holds && e.demand.imported.length(m.now) < ImportValidFor
 }
 
 // hasNewestOffsets reports whether a group's local offsets are, as far as is known, at least as new as those upstream.
@@ -189,7 +140,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		since, silent := m.silentSince(e)
 		if silent && m.now.Sub(since) >= silentAfter {
 			if !m.state.Info(e.id).InUse { // groups with members are retried often anyway
-				e.retry.failures = min(e.retry.failures, 1)
+				e.retry.shorten()
 			}
 			m.advanceSoon(e)
 			return Decision{Verdict: Serve}
@@ -198,8 +149,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	}
 	if !m.now.Before(until) {
 		if wanted == toFetch {
-			e.demand.timedOutAt = m.now
-			m.saveTicket(e, r)
+			e.demand.noteTimedOutFetch(r, m.now)
 		}
 		m.advanceSoon(e)
 		return m.importTimedOut(e, r, wanted)
@@ -313,16 +263,10 @@ func (m *Machine) importTimedOut(e *entry, r *Request, wanted intent) Decision {
 	return timeout(r.Body)
 }
 
-// isAwaited reports whether a request may be waiting for the group.
-func (m *Machine) isAwaited(e *entry) bool { return e.demand.until.After(m.now) }
-
-// wantsImport reports whether a request is waiting for the group to be read.
-func (m *Machine) wantsImport(e *entry) bool { return e.demand.intent != noIntent && m.isAwaited(e) }
-
 // nextImport is next for a local group that is not current, or whose import a request waits for.
 func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action {
 	if e.claim.phase == queued || e.claim.phase == granted {
-		m.setClaimPhase(e, unclaimed)
+		m.unclaim(e)
 	}
 	switch info := m.state.Info(e.id); {
 	case m.wantsImport(e), info.Exists && m.needsOffsets(e, owner, record):
@@ -442,17 +386,4 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 	}
 	e.demand.intent, e.demand.upstreamType = noIntent, r.Group.Type
 	e.demand.readStart, e.demand.readEnd = a.sequence, m.nextSequence()
-}
-
-// noteClaim updates the claim from a description of the upstream group.
-func (m *Machine) noteClaim(e *entry, g *UpstreamGroup) {
-	if e.claim.isHeld() && g.Holder == "" {
-		m.status.ClaimsLost++
-		m.lapse(e)
-	}
-	if !e.claim.isHeld() {
-		e.claim.leftover, e.claim.confirmedAt = g.Holder != "", m.now
-	}
-	e.claim.fenced = e.claim.fenced && g.OtherClaims > 0
-	e.claim.holderID, e.claim.waiting, e.claim.protocol = g.HolderID, g.Waiting, cmp.Or(g.Protocol, e.claim.protocol)
 }

@@ -123,15 +123,16 @@ type entry struct {
 	id     string
 	action *Action // in flight; nil if there is none
 
-	claim     claim     // claim.go
-	sync      syncState // sync.go
-	obstacle  obstacle  // obstacle.go
-	retry     retry     // retry.go
-	demand    demand    // imports.go
-	pending   pending   // pending.go
-	migration migration // migration.go
-	usage     usage     // idle.go
-	pauses    pauseCopy // pauses.go
+	claim      claim     // claim.go
+	sync       syncState // sync.go
+	obstacle   obstacle  // obstacle.go
+	retry      retry     // retry.go
+	demand     demand    // imports.go
+	pending    pending   // pending.go
+	migration  migration // migration.go
+	usage      usage     // idle.go
+	pauses     pauseCopy // pauses.go
+	protection protection
 
 	dueAt    time.Time // when to advance it again; zero if only an event can
 	dueOrder uint64    // orders the entries that have the same dueAt
@@ -426,7 +427,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 	m.reimportDaily(e)
 	record := m.importOf(e.id)
 	m.scheduleRecheck(e, record)
-	if m.isDenied(e) && !m.isRechecking(e) || !m.mayRetry(e) {
+	if m.isDenied(e) && !m.isRechecking(e) || !m.dueOrRevisit(e, m.retryAt(e)) {
 		return nil
 	}
 	if !m.isCurrent(e.id, record) || m.wantsImport(e) {

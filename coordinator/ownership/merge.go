@@ -77,7 +77,7 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 		m.status.Imports++
 	}
 	if !current || requested && !transactional {
-		e.demand.imported.restart(m.now)
+		e.demand.noteImport(m.now)
 	}
 	if e.usage.phase == refreshing && len(mg.imports) > 0 {
 		e.usage.phase = usedByOthers
@@ -283,7 +283,11 @@ func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
 	}
 	ed.RecordStored(id, mg.stored)
 	mg.dropCheckedRewinds(ed)
-	putGap(ed, id, mg.gap)
+	if mg.gap {
+		putGap(ed, id)
+	} else {
+		deleteGap(ed, id)
+	}
 	if !current {
 		found := max(mg.record.found, int32(len(mg.result.Offsets)))
 		m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), found: found, cluster: []byte(cluster)})

@@ -85,7 +85,7 @@ func (m *Machine) enterPhase(e *entry, owner Owner) {
 		e.obstacle, e.retry, e.pending, e.claim.retryAt = obstacle{}, retry{}, pending{}, time.Time{}
 	}
 	if owner.Phase == Upstream {
-		m.setClaimPhase(e, unclaimed)
+		m.unclaim(e)
 		e.claim.waiting = nil
 	}
 	if owner == (Owner{Upstream, DirectMembers}) {
@@ -363,7 +363,7 @@ func (m *Machine) startVacating(e *entry) {
 func (m *Machine) nextVacating(e *entry) *Action {
 	if api.IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= ClaimSession {
 		m.finishLeave(e)
-	} else if m.mayRetry(e) && m.acquireSlot(e) {
+	} else if m.dueOrRevisit(e, m.retryAt(e)) && m.acquireSlot(e) {
 		return leaveAction(e)
 	}
 	return nil
@@ -418,7 +418,7 @@ func (m *Machine) nextRelayed(e *entry, owner Owner) *Action {
 
 func (m *Machine) nextDescribe(e *entry, interval time.Duration) *Action {
 	m.warnIfSlow(e)
-	if m.mayRetry(e) && m.dueOrRevisit(e, e.migration.polledAt.Add(interval)) && m.acquireSlot(e) {
+	if m.dueOrRevisit(e, m.retryAt(e)) && m.dueOrRevisit(e, e.migration.polledAt.Add(interval)) && m.acquireSlot(e) {
 		return &Action{Kind: Describe}
 	}
 	return nil
@@ -500,7 +500,7 @@ func (m *Machine) adoptionFailed(e *entry, err error) {
 func (m *Machine) nextClaiming(e *entry) *Action {
 	m.warnIfSlow(e)
 	switch {
-	case !m.mayRetry(e) || !m.dueOrRevisit(e, e.migration.polledAt.Add(pollInterval)) || !m.acquireSlot(e):
+	case !m.dueOrRevisit(e, m.retryAt(e)) || !m.dueOrRevisit(e, e.migration.polledAt.Add(pollInterval)) || !m.acquireSlot(e):
 		return nil
 	case e.sync.phase == known && !e.claim.isHeld():
 		return m.joinAction(e)
@@ -538,7 +538,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	m.enterPhase(e, next)
 	e.migration, e.retry, e.obstacle, e.claim.hadGap = migration{adoptedAt: m.now}, retry{}, obstacle{}, false
 	e.claim.wantedUntil = m.now.Add(membersExpectedFor)
-	e.demand.imported.restart(m.now)
+	e.demand.noteImport(m.now)
 	if configErr != nil {
 		hint := "set the missing consumer.* entries again through a sidecar"
 		if api.IsDenied(configErr) {

@@ -243,7 +243,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 		m.setOwner(e, Owner{Upstream, StreamsProtocol}) // it became a streams group on direct connections
 		return
 	}
-	m.setClaimPhase(e, unclaimed)
+	m.unclaim(e)
 	m.skipChanges(e)
 	m.invalidate(e)
 	m.fail(e, a, errOthers)
@@ -254,7 +254,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 		m.abandonDeletion(e)
 		current = false
 	} else if current && (len(g.Members) == 0 || g.Type == api.ShareGroup) { // they read no partition for this group
-		e.demand.imported.restart(m.now)
+		e.demand.noteImport(m.now)
 		m.setTrouble(e, g.conflict()+"; mirroring is paused until that changes")
 		return
 	}

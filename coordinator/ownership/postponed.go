@@ -21,7 +21,6 @@ import (
 const (
 	// firstHandoverWait doubles with each attempt. Otherwise two slow members could take turns being late, forever.
 	firstHandoverWait = 15 * time.Second
-	maxWaitDoublings  = 10
 
 	// noticeDelay is how long it may take until a member's next heartbeat asks it to revoke its partitions.
 	noticeDelay = 5 * time.Second

@@ -38,6 +38,8 @@ func (p Phase) String() string {
 // IsUpstream reports whether the upstream cluster has the group's members and offsets in this phase.
 func (p Phase) IsUpstream() bool { return p >= Vacating }
 
+func (p Phase) isMigrating() bool { return p != Local && p != Upstream }
+
 // Reason is why the upstream cluster has a group, or its offsets.
 type Reason int16
 
@@ -66,6 +68,9 @@ type Owner struct {
 	Phase  Phase
 	Reason Reason
 }
+
+// isPlainLocal reports whether the sidecars have both the members and the offsets, and no migration is under way.
+func (o Owner) isPlainLocal() bool { return o == Owner{} }
 
 // Transactional reports whether the group's members are in the sidecars while its offsets live upstream.
 func (o Owner) Transactional() bool {
@@ -115,15 +120,11 @@ func (o Owner) Encode() []byte {
 // putOwner writes a group's owner record, or deletes it if o is the zero value.
 func putOwner(ed group.Editor, id string, o Owner) { ed.Put(group.OwnerRecord, id, o.Encode()) }
 
-// putGap records whether a group has yet to be compared under its claim. A placeholder that the next active sidecar
+// putGap records that a group has yet to be compared under its claim. A placeholder that the next active sidecar
 // finds does not then show that others were kept out.
-func putGap(ed group.Editor, id string, gap bool) {
-	var value []byte
-	if gap {
-		value = newValue()
-	}
-	ed.Put(group.GapRecord, id, value)
-}
+func putGap(ed group.Editor, id string) { ed.Put(group.GapRecord, id, newValue()) }
+
+func deleteGap(ed group.Editor, id string) { ed.Put(group.GapRecord, id, nil) }
 
 // importState describes how a group's local offsets relate to its upstream offsets.
 type importState uint8
@@ -153,6 +154,7 @@ type importRecord struct {
 }
 
 func (r importRecord) isImported() bool { return r.state == imported }
+
 func (r importRecord) isReleased() bool { return r.state == released || r.state == idle }
 
 // covers reports whether a released group had a local offset at its release. Versions up to 0.3.0 accepted later

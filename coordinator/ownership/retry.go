@@ -17,6 +17,9 @@ const (
 	MaxRetry      = time.Minute
 )
 
+// maxWaitDoublings keeps a wait that doubles with each attempt from overflowing.
+const maxWaitDoublings = 10
+
 // retry is an entry's backoff after failed actions.
 type retry struct {
 	failures int
@@ -26,26 +29,58 @@ type retry struct {
 	err      error
 }
 
+// noteFailure adds a failed action to the backoff. A failure after a long pause starts a new series.
+func (r *retry) noteFailure(a *Action, err error, now time.Time) {
+	if !r.isRecent(now) {
+		r.since = later(a.startedAt, a.waitingSince)
+	}
+
+	r.failures++
+	r.last = now
+	r.kind = a.Kind
+	r.err = err
+}
+
+// noteDiskFull counts as a failed Read, so that the next successful one ends the backoff.
+func (r *retry) noteDiskFull(now time.Time) {
+	*r = retry{failures: r.failures + 1, since: now, last: now, kind: Read, err: errDiskFull}
+}
+
+// shorten goes back to the first, shortest pause.
+func (r *retry) shorten() { r.failures = min(r.failures, 1) }
+
+func (r *retry) reset() { *r = retry{} }
+
+func (r *retry) isRecent(now time.Time) bool {
+	return r.failures > 0 && now.Sub(r.last) <= 4*MaxRetryInUse
+}
+
+// isRejectedFor reports whether the failures have lasted for at least d, and the last one was a rejection.
+func (r *retry) isRejectedFor(d time.Duration, now time.Time) bool {
+	return api.IsRejection(r.err) && now.Sub(r.since) >= d
+}
+
 // fail starts or extends an entry's backoff.
 func (m *Machine) fail(e *entry, a *Action, err error) {
-	if !m.failedRecently(e) {
-		e.retry.since = later(a.startedAt, a.waitingSince)
-	}
-	e.retry.failures++
-	e.retry.last, e.retry.kind, e.retry.err = m.now, a.Kind, err
-	if _, responded := ErrorDeadline(err); !responded || api.IsCoordinatorMoving(err) {
+	e.retry.noteFailure(a, err, m.now)
+	if !isResponse(err) || api.IsCoordinatorMoving(err) {
 		m.failing[e] = true
 	}
 	m.log(slog.LevelDebug, "upstream action failed", e.id, "action", a.Kind.String(), "err", err)
 }
 
-func (m *Machine) failedRecently(e *entry) bool {
-	return e.retry.failures > 0 && m.now.Sub(e.retry.last) <= 4*MaxRetryInUse
+// failAfterResponse is like fail for an error that the Machine has derived from a response, so that the group's
+// coordinator does not count as unreachable.
+func (m *Machine) failAfterResponse(e *entry, a *Action, err error) {
+	m.fail(e, a, err)
+	delete(m.failing, e)
 }
+
+func (m *Machine) failedRecently(e *entry) bool { return e.retry.isRecent(m.now) }
 
 // succeed ends an entry's backoff. If the upstream cluster was unreachable, the other groups need not wait either.
 func (m *Machine) succeed(e *entry) {
-	e.retry = retry{}
+	e.retry.reset()
 	if m.failing[e] {
 		m.RetryNow(m.now)
 	}
@@ -56,25 +91,31 @@ func (m *Machine) succeed(e *entry) {
 func (m *Machine) RetryNow(now time.Time) {
 	m.now = now
 	for e := range m.failing {
-		e.retry.failures = min(e.retry.failures, 1)
+		e.retry.shorten()
 		m.advanceSoon(e)
 	}
 	clear(m.failing)
 }
 
-// mayRetry reports whether the entry's backoff is over.
-func (m *Machine) mayRetry(e *entry) bool {
+// retryAt returns when the entry's backoff ends, or the current time if it has none.
+func (m *Machine) retryAt(e *entry) time.Time {
 	if e.retry.failures == 0 {
-		return true
+		return m.now
 	}
-	wait := min(FirstRetry<<min(e.retry.failures-1, 10), MaxRetry)
-	switch {
-	case m.isUrgent(e):
-		wait = UrgentRetry
-	case !e.claim.isHeld() && e.obstacle.trouble == "" && m.state.Info(e.id).InUse:
+	if m.isUrgent(e) {
+		return e.retry.last.Add(UrgentRetry)
+	}
+
+	doublings := min(e.retry.failures-1, maxWaitDoublings)
+	wait := min(FirstRetry<<doublings, MaxRetry)
+
+	// Members without a claim may share their partitions with direct consumers, which only the next attempt can show.
+	// Trouble that has been reported is unlikely to pass soon.
+	isUnprotected := !e.claim.isHeld() && m.state.Info(e.id).InUse
+	if isUnprotected && e.obstacle.trouble == "" {
 		wait = min(wait, MaxRetryInUse)
 	}
-	return m.dueOrRevisit(e, e.retry.last.Add(wait))
+	return e.retry.last.Add(wait)
 }
 
 // errDiskFull is reported when a step needs a record that cannot be written.
@@ -85,7 +126,7 @@ func (m *Machine) editOrRetry(e *entry, f func(group.Editor)) bool {
 	if m.edit(f) {
 		return true
 	}
-	e.retry = retry{failures: e.retry.failures + 1, since: m.now, last: m.now, kind: Read, err: errDiskFull}
+	e.retry.noteDiskFull(m.now)
 	m.advanceAt(e, m.now.Add(UrgentRetry))
 	return false
 }

@@ -40,6 +40,9 @@ type scan struct {
 	periodicAt, rewriteAt time.Time
 }
 
+// noteRenewal records that the placeholder has joined a memberless group.
+func (s *scan) noteRenewal(id string, now time.Time) { s.renewedAt[id] = now }
+
 type idleGroup struct {
 	id    string
 	since int64 // Unix milliseconds
@@ -173,7 +176,7 @@ func (m *Machine) periodicWork() {
 	s := &m.scan
 	m.load.nextRound()
 	m.checkRecreatedTopics()
-	m.pruneClaimQueues()
+	m.claims.prune()
 	dormant := m.updateStatus()
 	if !m.now.Before(s.rewriteAt) {
 		s.rewriteAt = m.now.Add(RefreshEvery)

@@ -2,6 +2,7 @@ package ownership
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/google/btree"
@@ -212,6 +213,22 @@ func (m *Machine) dispatch() {
 	}
 }
 
+// popFirst removes the first entry of a queue. It clears its place, so that the entry can be garbage collected.
+func popFirst(queue *[]*entry) *entry {
+	first := (*queue)[0]
+	(*queue)[0] = nil
+	*queue = (*queue)[1:]
+	return first
+}
+
+// popLast is like popFirst for the last entry.
+func popLast(queue *[]*entry) *entry {
+	i := len(*queue) - 1
+	last := (*queue)[i]
+	*queue = slices.Delete(*queue, i, i+1)
+	return last
+}
+
 // dueOrRevisit reports whether a time has come. If not, it calls revisitAt.
 func (m *Machine) dueOrRevisit(e *entry, at time.Time) bool {
 	m.revisitAt(e, at)
@@ -262,7 +279,8 @@ type period struct {
 }
 
 func (p *period) restart(now time.Time) { *p = period{true, now} }
-func (p *period) end()                  { *p = period{} }
+
+func (p *period) end() { *p = period{} }
 
 // begin is like restart, unless the condition already holds.
 func (p *period) begin(now time.Time) {

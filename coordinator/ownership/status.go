@@ -54,6 +54,12 @@ type Unprotected struct {
 	Why   string `json:"why"`
 }
 
+// protection tracks whether a group has members but no claim. It is updated once a second.
+type protection struct {
+	missing    period
+	whyMissing string // "" until the group is reported as unprotected
+}
+
 // Status returns the summary of all groups. It takes constant time.
 func (m *Machine) Status() Status {
 	m.status.Tracked, m.status.Claimed = len(m.entries), m.claims.inPhase[held]
@@ -63,7 +69,7 @@ func (m *Machine) Status() Status {
 // IsUnprotected reports whether a group has members but no claim.
 func (m *Machine) IsUnprotected(id string) bool {
 	e := m.entries[id]
-	return e != nil && e.claim.unprotected != ""
+	return e != nil && e.protection.whyMissing != ""
 }
 
 // updateStatus updates the Health. It returns how many groups are unused and about to be released.
@@ -92,8 +98,8 @@ func (m *Machine) updateStatus() (dormant int) {
 			dormant++
 		}
 		h.Lag = max(h.Lag, e.sync.behind.length(m.now))
-		if e.claim.unprotected = m.whyUnprotected(e); e.claim.unprotected != "" {
-			unprotected = append(unprotected, Unprotected{e.id, e.claim.unprotected})
+		if e.protection.whyMissing = m.whyUnprotected(e); e.protection.whyMissing != "" {
+			unprotected = append(unprotected, Unprotected{e.id, e.protection.whyMissing})
 		}
 	}
 	slices.SortFunc(unprotected, func(a, b Unprotected) int { return cmp.Compare(a.Group, b.Group) })
@@ -118,16 +124,16 @@ func (m *Machine) canServeFromLocalOffsets(id string) bool {
 func (m *Machine) whyUnprotected(e *entry) string {
 	c := &e.claim
 	if c.isHeld() || m.lifecycle == releasing || !m.state.Info(e.id).InUse || m.Owner(e.id).Phase.IsUpstream() {
-		c.missing.end()
+		e.protection.missing.end()
 		return ""
 	}
-	c.missing.begin(m.now)
-	switch err := cmp.Or(c.err, e.retry.err); {
+	e.protection.missing.begin(m.now)
+	switch err := cmp.Or(c.rejection, e.retry.err); {
 	case e.obstacle.kind == denied:
 		return "the upstream cluster denies the sidecars access: " + e.obstacle.err.Error()
-	case c.phase == queued && m.atClaimLimit(true):
+	case c.phase == queued && m.atClaimLimit(withMembers):
 		return ClaimLimitReached
-	case c.missing.length(m.now) < unprotectedAfter:
+	case e.protection.missing.length(m.now) < unprotectedAfter:
 		return ""
 	case e.obstacle.trouble != "":
 		return e.obstacle.trouble
@@ -199,7 +205,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 		return Conflict{}
 	}
 	o, owner := &e.obstacle, m.Owner(id)
-	c := Conflict{Occupied: o.isReportedAsBlocked(), Trouble: o.trouble, Unprotected: e.claim.unprotected}
+	c := Conflict{Occupied: o.isReportedAsBlocked(), Trouble: o.trouble, Unprotected: e.protection.whyMissing}
 	if e.migration.failure != nil && now.Sub(e.migration.failedAt) < DeniedFor {
 		c.MigrationError = e.migration.failure.Error()
 	}

@@ -81,6 +81,9 @@ type syncState struct {
 // isBehind reports whether commits have yet to be written.
 func (s *syncState) isBehind() bool { return s.behind.holds }
 
+// isUpToDate reports whether the group needs neither a comparison nor a write of its commits.
+func (s *syncState) isUpToDate() bool { return s.phase == known && !s.isBehind() }
+
 // invalidate makes the next action a comparison.
 func (m *Machine) invalidate(e *entry) {
 	e.sync.invalidatedAt = m.nextSequence()
@@ -190,7 +193,7 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 	case e.claim.phase == granted &&
 		(owner != Owner{} || e.claim.leftover || s.batch == nil && !s.wroteAt.Before(e.claim.since)):
 		return nil, false // the claim comes first: to fence late writes, or because a busy group always has changes
-	case e.claim.leftover && e.claim.phase == queued && !m.atClaimLimit(e.claim.inUse),
+	case e.claim.leftover && e.claim.phase == queued && !m.atClaimLimit(e.claim.priority),
 		e.claim.leftover && len(e.claim.waiting) > 0:
 		m.revisitAt(e, m.now.Add(FirstRetry)) // a write would remove the placeholder, and let others in
 	case m.pausesAreDue(e):
@@ -441,7 +444,7 @@ func (m *Machine) finishBatch(e *entry) {
 // mirrorSucceeded ends the backoff and any trouble of a group whose offsets have reached the upstream cluster.
 func (m *Machine) mirrorSucceeded(e *entry) {
 	m.succeed(e)
-	if e.claim.err == nil {
+	if e.claim.rejection == nil {
 		m.setTrouble(e, "")
 	}
 }
