@@ -13,26 +13,25 @@ import (
 func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion) {
 	m.now = now
 	id := d.Group
-	record, info, mirrored := m.importOf(id), m.state.Info(id), m.isMirrored(id)
-	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
-	unclaimedExpiry := d.Expired && info.Exists && !info.InUse && mirrored && !m.hasFreshClaim(id)
-	// When a whole group expires, it has no offsets left. An unmirrored group has only those that it has imported.
-	importedNone := !mirrored && record.isImported() && record.found == 0 && len(m.state.Bases(id)) == 0
-	nothingToDelete := info.Exists && (importedNone || d.Expired && d.Whole && record.isImported())
-	switch {
-	case unclaimedExpiry && record.state == deleting: // the earlier deletion is still due
-		return
-	case unclaimedExpiry, nothingToDelete, record.isReleased(), record.state == notImported:
-		if d.Whole {
+	record := m.importOf(id)
+
+	if m.deletesOnlyLocally(d, record) {
+		// In the state deleting, an earlier deletion has yet to reach the upstream cluster.
+		if d.Whole && record.state != deleting {
 			m.forgetImport(ed, id)
 		}
 		return
-	case d.Whole && !info.Exists: // a sweep of leftover records
+	}
+
+	// The State also calls the hook when it sweeps the remaining records of a group that no longer exists.
+	if d.Whole && !m.state.Info(id).Exists {
 		return
-	case record.state != deleting:
+	}
+
+	if record.state != deleting {
 		m.putImport(ed, id, record.with(deleting, now.UnixMilli()))
 	}
-	if m.lifecycle != inactive && mirrored && !m.Owner(id).Phase.IsUpstream() {
+	if m.lifecycle != inactive && m.isMirrored(id) && !m.Owner(id).Phase.IsUpstream() {
 		e := m.entryOf(id)
 		m.invalidate(e)
 		m.markBehind(e)
@@ -40,26 +39,62 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 	}
 }
 
+// deletesOnlyLocally reports whether a deletion need not be remembered, because it does not concern upstream offsets.
+func (m *Machine) deletesOnlyLocally(d group.Deletion, record importRecord) bool {
+	if record.state == notImported || record.isReleased() {
+		return true
+	}
+
+	info := m.state.Info(d.Group)
+	switch {
+	case !info.Exists:
+		return false
+	case d.Expired && d.Whole && record.isImported():
+		// When a whole group expires, it has no offsets left.
+		return true
+	case m.isMirrored(d.Group):
+		// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
+		return d.Expired && !info.InUse && !m.hasFreshClaim(d.Group)
+	}
+
+	// If an unmirrored group has imported no offsets, there are none that another import could bring back.
+	return record.isImported() && record.found == 0 && len(m.state.Bases(d.Group)) == 0
+}
+
 // nextDeletion returns the action that deletes upstream what was deleted locally. Those offsets are already -1 there.
+// It returns nil if the entry must wait for a slot, or if nothing is left to delete.
 func (m *Machine) nextDeletion(e *entry) *Action {
-	s, exists := &e.sync, m.state.Info(e.id).Exists
-	s.toDelete = slices.DeleteFunc(s.toDelete, func(p group.Partition) bool {
+	if !m.acquireSlot(e) {
+		return nil
+	}
+
+	e.sync.cancelDeletions(func(p group.Partition) bool {
 		_, committedAgain := m.state.Offset(e.id, p, m.cfg.Topics)
 		return committedAgain
 	})
-	switch {
-	case exists && len(s.toDelete) == 0:
+
+	if !m.state.Info(e.id).Exists {
+		// Kafka deletes only an empty group.
+		if e.claim.mayBeInGroup() {
+			return leaveAction(e)
+		}
+		return &Action{Kind: DeleteGroup}
+	}
+
+	if len(e.sync.toDelete) == 0 {
 		m.finishDeletion(e)
 		m.advanceAt(e, m.now)
 		return nil
-	case e.claim.leftover, e.claim.isHeld() && (!exists || m.lifecycle == releasing):
-		return leaveAction(e)
-	case !exists:
-		return &Action{Kind: DeleteGroup}
-	case e.claim.isHeld() && !slices.Equal(e.claim.offer.Topics, m.subscription(e)):
-		return m.joinAction(e) // Kafka does not delete offsets in subscribed topics
 	}
-	return &Action{Kind: DeleteOffsets, Partitions: s.toDelete}
+
+	// Kafka does not delete offsets in subscribed topics, so the placeholder leaves, or rejoins without those topics.
+	switch {
+	case e.claim.leftover, e.claim.isHeld() && m.lifecycle == releasing:
+		return leaveAction(e)
+	case e.claim.isHeld() && !slices.Equal(e.claim.offer.Topics, m.subscription(e)):
+		return m.joinAction(e)
+	}
+	return &Action{Kind: DeleteOffsets, Partitions: e.sync.toDelete}
 }
 
 // finishDelete handles the result of DeleteOffsets or DeleteGroup. It can do without the DELETE ACL if all offsets are
@@ -78,29 +113,35 @@ func (m *Machine) finishDelete(e *entry, a *Action, r *Result) {
 
 // finishDeletion records that the upstream cluster knows of the deletions that the last comparison covered.
 func (m *Machine) finishDeletion(e *entry) {
-	record := m.importOf(e.id)
-	e.sync.toDelete = nil
-	if record.state != deleting || e.sync.phase != known { // more may have been deleted meanwhile
+	e.sync.clearDeletions()
+
+	// Unless the phase is still known, more may have been deleted since that comparison.
+	if m.importOf(e.id).state != deleting || e.sync.phase != known {
 		return
 	}
-	if m.endDeletion(e) && e.sync.rejected == nil {
+
+	ended := m.endDeletion(e)
+	if ended && e.sync.rejected == nil {
 		m.mirrorSucceeded(e)
 	}
 }
 
 // endDeletion ends the state deleting. It reports false if the disk is full.
 func (m *Machine) endDeletion(e *entry) bool {
+	// An earlier import, or a check in flight, may have seen the deleted offsets.
 	e.demand.expireImport()
-	e.pending.action = nil // it may return the deleted offsets
+	e.pending.discardCheck()
 	m.wake(e.id)
+
 	return m.editOrRetry(e, func(ed group.Editor) {
-		if record := m.importOf(e.id); m.state.Info(e.id).Exists {
-			m.putImport(ed, e.id, record.with(imported, m.now.UnixMilli()))
-		} else {
-			m.forgetImport(ed, e.id)
-			m.skipChanges(e)
-			m.mirrorSucceeded(e)
+		if m.state.Info(e.id).Exists {
+			m.putImport(ed, e.id, m.importOf(e.id).with(imported, m.now.UnixMilli()))
+			return
 		}
+
+		m.forgetImport(ed, e.id)
+		m.skipChanges(e)
+		m.mirrorSucceeded(e)
 	})
 }
 

@@ -92,11 +92,11 @@ func (m *Machine) deny(e *entry, err error) {
 	o.err, o.trouble, o.denial, e.retry = err, "", standing, retry{}
 	o.deniedAt, e.demand.intent = m.nextSequence(), noIntent
 	m.loseClaim(e)
-	e.sync.behind.end()
+	e.sync.clearBehind()
 	if record := m.importOf(e.id); record.isReleased() {
 		m.unrelease(e, record)
 	}
-	if e.sync.noTransactionYet && m.Owner(e.id) == (Owner{Local, Transactions}) { // it can still be served locally
+	if e.sync.transactions.noneAccepted && m.Owner(e.id) == (Owner{Local, Transactions}) { // it can still be served locally
 		m.edit(func(ed group.Editor) { putOwner(ed, e.id, Owner{}) })
 	}
 	switch {

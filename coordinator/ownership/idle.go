@@ -67,7 +67,7 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 			return leaveAction(e)
 		}
 	case !info.Exists, !m.isUnused(e), !m.dueOrRevisit(e, e.demand.until):
-	case !m.mayRelease(e, record) || len(s.changes) > 0 || s.transacting || e.obstacle.kind == denied:
+	case !m.mayRelease(e, record) || len(s.changes) > 0 || s.transactions.uncopied || e.obstacle.kind == denied:
 		m.revisitAt(e, m.now.Add(MaxRetry))
 	case m.now.Sub(s.readAt) > readFreshFor:
 		m.invalidate(e)
@@ -146,8 +146,8 @@ func (m *Machine) ReleaseAll(now time.Time) {
 			e.obstacle.denial = probation // once more
 		}
 		e.retry.reset()
-		if e.sync.transacting {
-			e.sync.transacting = false
+		if e.sync.transactions.uncopied {
+			e.sync.transactions.uncopied = false
 			m.invalidate(e)
 		}
 	}
@@ -193,7 +193,7 @@ func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
 // keepsClaim reports whether the last sidecar leaves the placeholder to expire, because a member is in the middle of a
 // transaction. After a restart, only the placeholder can show that the outcome is not another consumer's commit.
 func (m *Machine) keepsClaim(e *entry) bool {
-	return m.lifecycle == releasing && e.sync.transacting && m.state.Info(e.id).Members > 0
+	return m.lifecycle == releasing && e.sync.transactions.uncopied && m.state.Info(e.id).Members > 0
 }
 
 // hasGivenUp reports whether the last sidecar has tried to release a group, and further attempts would fail too.

@@ -330,6 +330,14 @@ func (m *Machine) forgetImport(ed group.Editor, id string) {
 	}
 }
 
+// nextRead returns a Read of a local group, or nil if the entry must wait for a slot.
+func (m *Machine) nextRead(e *entry, record importRecord) *Action {
+	if !m.acquireSlot(e) {
+		return nil
+	}
+	return m.readAction(e, record)
+}
+
 func (m *Machine) readAction(e *entry, record importRecord) *Action {
 	committed, subscribed := m.state.GroupTopics(e.id)
 	beforeRelease := m.now.Sub(e.usage.at) >= m.cfg.IdleAfter

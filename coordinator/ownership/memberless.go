@@ -38,7 +38,7 @@ func (m *Machine) goesUnclaimed(e *entry) bool {
 func (m *Machine) renewOffsets(e *entry, g *UpstreamGroup) {
 	e.claim.renews = g.HadMembers && g.Holder == "" && m.now.Sub(m.scan.renewedAt[e.id]) >= RefreshEvery/2
 	if e.usage.phase == refreshing && !g.HadMembers {
-		e.sync.phase = rewrite
+		e.sync.becomeRewrite()
 	}
 }
 
@@ -47,6 +47,6 @@ func (m *Machine) renewOffsets(e *entry, g *UpstreamGroup) {
 func (m *Machine) reimportDaily(e *entry) {
 	if r := m.importOf(e.id); r.isImported() && m.now.Sub(time.UnixMilli(r.at)) >= RefreshEvery && m.needsNoClaim(e.id) {
 		m.markStale(e, r)
-		e.sync.phase = rewrite
+		e.sync.becomeRewrite()
 	}
 }

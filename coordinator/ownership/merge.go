@@ -17,6 +17,8 @@ import (
 // none is the offset of a partition that has none.
 const none = -1
 
+func noOffset(p group.Partition) group.Offset { return group.Offset{Partition: p, Offset: none} }
+
 // resolve returns the offset that both sides get. This is rule 4.
 func resolve(base group.Base, local, upstream int64) int64 {
 	switch {
@@ -88,7 +90,7 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	e.claim.hadGap, e.pauses.stored, e.pauses.occupied = mg.gap, r.Pauses, r.PauseOffsetInUse
 	if len(mg.overwritten) > 0 {
 		// A direct consumer would start from the offset that has lost.
-		e.sync.overdue = true
+		e.sync.expedite()
 	}
 	m.findChanges(e, a, r)
 	return true

@@ -520,7 +520,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 		return
 	}
 	if !e.claim.isHeld() || !a.WithConfig {
-		e.sync.phase = known
+		e.sync.becomeKnown()
 		return
 	}
 	next := Owner{}

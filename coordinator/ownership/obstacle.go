@@ -212,29 +212,6 @@ func (m *Machine) setTrouble(e *entry, trouble string) {
 	e.obstacle.trouble = trouble
 }
 
-// offsetsRejected handles a batch of which the upstream cluster has rejected some offsets.
-func (m *Machine) offsetsRejected(e *entry) {
-	err := e.sync.rejected
-	if isTopicDenied(err) && m.Owner(e.id).Phase == Writing {
-		m.cancelHandover(e, err)
-	}
-	if m.state.Info(e.id).Exists { // otherwise they go with the group
-		m.retryRejected(e)
-	}
-}
-
-func (m *Machine) retryRejected(e *entry) {
-	err := e.sync.rejected
-	m.fail(e, &Action{Kind: Write, startedAt: m.now}, err)
-	delete(m.failing, e)
-	m.invalidate(e)
-	if isTopicDenied(err) {
-		m.setTrouble(e, err.Error())
-	} else if e.retry.failures > troubleAfter {
-		m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
-	}
-}
-
 // foundOthers handles a Read of a group that has other members upstream, or is of another type there.
 func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	g, record := &r.Group, m.importOf(e.id)

@@ -47,6 +47,9 @@ type pending struct {
 	retryAt   time.Time // no check is made until then
 }
 
+// discardCheck has the result of a ReadPending in flight ignored.
+func (p *pending) discardCheck() { p.action = nil }
+
 func (p *pending) keepUntil() time.Time {
 	if p.offsets != nil {
 		return p.since.Add(PendingWindow)

@@ -188,7 +188,7 @@ func (m *Machine) CopyOffsets(now time.Time, id string) *group.OffsetCopy {
 	if e := m.track(id); e == nil || m.isDenied(e) {
 		c.Problem = errCopyDenied.Error()
 	} else if len(e.sync.changes) > 0 || e.sync.phase == overflowed {
-		e.sync.overdue = true
+		e.sync.expedite()
 	}
 	return c
 }

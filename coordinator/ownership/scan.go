@@ -184,7 +184,7 @@ func (m *Machine) periodicWork() {
 		maps.DeleteFunc(m.topicIDs, func(name string, _ [16]byte) bool { return m.isUnknownTopic(name) })
 		for _, e := range m.entries {
 			m.invalidate(e)
-			e.sync.phase = rewrite
+			e.sync.becomeRewrite()
 		}
 		m.advanceAll()
 	}

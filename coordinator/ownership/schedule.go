@@ -43,10 +43,12 @@ type load struct {
 
 func (l *load) nextRound() { *l = load{round: l.round + 1, previous: l.current} }
 
+// addCommit counts one committed offset, and its group if that is its first in this round.
 func (l *load) addCommit(s *syncState) {
 	l.current += intervalPerOffset
 	if s.loadRound != l.round {
-		s.loadRound, l.current = l.round, l.current+intervalPerGroup
+		s.enterLoadRound(l.round)
+		l.current += intervalPerGroup
 	}
 }
 
@@ -76,6 +78,8 @@ type pacing struct {
 	nextAt time.Time // the earliest start of the next group
 	dueAt  time.Time // when dispatch must run again; zero if only an event can free a slot
 }
+
+func (p *pacing) dispatchAt(at time.Time) { p.dueAt = at }
 
 // CommitsWait reports that a commit had to wait for the log.
 func (m *Machine) CommitsWait(now time.Time) { m.pacing.until = now.Add(pacedFor) }

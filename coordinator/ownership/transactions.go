@@ -139,7 +139,7 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 	if !m.edit(func(ed group.Editor) { putOwner(ed, e.id, owner) }) {
 		return false
 	}
-	e.sync.noTransactionYet = true
+	e.sync.transactions.noneAccepted = true
 	if upToDate { // writing them again might have to wait for the placeholder to join
 		m.markWritten(e, slices.Collect(m.state.Offsets(e.id, m.cfg.Topics)))
 	}
@@ -204,14 +204,14 @@ func (m *Machine) isFlushed(e *entry, sequence uint64) bool {
 	if !m.state.Info(e.id).Exists {
 		return !deletes
 	}
-	written := s.phase == known && !e.hasChangesBefore(sequence) && !deletes
+	written := s.phase == known && !e.sync.hasChangesBefore(sequence) && !deletes
 	rejected := s.rejected != nil && s.batch == nil && s.batchSequence > sequence
 	return written || rejected
 }
 
 // hasCurrentCopies is like isFlushed, but also requires the outcome of all transactions to be known locally.
 func (m *Machine) hasCurrentCopies(e *entry, sequence uint64) bool {
-	return m.isFlushed(e, sequence) && !e.sync.transacting
+	return m.isFlushed(e, sequence) && !e.sync.transactions.uncopied
 }
 
 // mayCommit reports whether a transactional commit may be sent now.
@@ -230,7 +230,7 @@ func (m *Machine) Committed(now time.Time, r *Request, as Claim, resp *kmsg.TxnO
 	}
 	sameClaim := as == e.claim.member && !e.isRunning(Join)
 	if resp == nil || api.HasError(resp, 0) {
-		e.sync.noTransactionYet = false
+		e.sync.transactions.noneAccepted = false
 	}
 	if resp == nil {
 		if as.MemberID == e.claim.member.MemberID {
@@ -272,11 +272,11 @@ func (m *Machine) routeAgain(r *Request) Decision {
 func (m *Machine) noteTransaction(e *entry, member string) {
 	s := &e.sync
 	e.usage.touch(m.now)
-	if !s.transacting && m.lifecycle != releasing {
-		s.transacting, s.copyAt = true, later(s.copyAt, m.now.Add(min(m.cfg.MirrorEvery, time.Second)))
-		m.advanceAt(e, s.copyAt)
+	if !s.transactions.uncopied && m.lifecycle != releasing {
+		s.transactions.uncopied, s.transactions.copyAt = true, later(s.transactions.copyAt, m.now.Add(min(m.cfg.MirrorEvery, time.Second)))
+		m.advanceAt(e, s.transactions.copyAt)
 	}
-	s.transactedAt = m.now
+	s.transactions.lastCommitAt = m.now
 	m.edit(func(ed group.Editor) { ed.Touch(e.id, member) })
 }
 
