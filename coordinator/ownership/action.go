@@ -109,16 +109,10 @@ type Result struct {
 	NoOffsetsTopic     bool   // see Action.ProbeOffsetTopic
 }
 
-// onlyPending returns the partitions that have an offset in an open transaction, but no committed one.
-func (r *Result) onlyPending() map[group.Partition]bool {
-	partitions := map[group.Partition]bool{}
+func (r *Result) pendingSet() map[group.Partition]bool {
+	partitions := make(map[group.Partition]bool, len(r.Pending))
 	for _, p := range r.Pending {
 		partitions[p] = true
-	}
-	for _, o := range r.Offsets {
-		if o.Offset >= 0 {
-			delete(partitions, o.Partition)
-		}
 	}
 	return partitions
 }

@@ -20,24 +20,6 @@ const (
 	unclaimedIdleAfter = 10 * time.Second // replaces IdleAfter for a group that has no claim because of the limit
 )
 
-// usePhase is how a group without members is being released.
-type usePhase uint8
-
-const (
-	inUse             usePhase = iota // it is released after IdleAfter
-	longUnused                        // that time had passed before this activation
-	refreshing                        // it was idle, and the placeholder joins it to keep its offsets from expiring
-	usedByOthers                      // direct consumers or other sidecars use it, and keep its upstream offsets current
-	checkingExistence                 // it was released before this activation, and may have been deleted upstream
-)
-
-type usage struct {
-	at    time.Time // when it last had members or a commit
-	phase usePhase
-}
-
-func (u *usage) touch(now time.Time) { u.at, u.phase = now, inUse }
-
 // isUnused reports whether a group without members is due to be released.
 func (m *Machine) isUnused(e *entry) bool {
 	switch {

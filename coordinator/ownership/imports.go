@@ -385,7 +385,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 		m.relayFromNowOn(e, ConsumerProtocol, &r.Group)
 	case !newest && m.servesUpstream(e.id, wanted, r.Group.Type) && !owner.Transactional() &&
 		!(m.state.Info(e.id).Exists && m.needsOffsets(e, owner, record)): // the request is relayed without an import
-	case !m.importOffsets(e, a, r, record, wanted != noIntent):
+	case !m.importOffsets(e, a, r, record, wanted):
 		return
 	}
 	m.clearObstacle(e)

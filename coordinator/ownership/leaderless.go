@@ -1,7 +1,6 @@
 package ownership
 
 import (
-	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -73,40 +72,4 @@ func (m *Machine) rewindCheckIsDue(e *entry) bool {
 		return false
 	}
 	return m.dueOrRevisit(e, e.sync.readAt.Add(rewindCheckInterval))
-}
-
-// checkRewinds settles the unchecked rewinds of the partitions that have a leader again.
-func (mg *merge) checkRewinds() {
-	m, id := mg.machine, mg.entry.id
-	for _, p := range mg.unchecked.partitions() {
-		local, exists := m.state.Offset(id, p, m.cfg.Topics)
-		isDeleted := !exists || local.Replaced || m.isUnknownTopic(p.Topic)
-		start, hasLeader := mg.result.LogStarts[p]
-
-		switch {
-		case isDeleted:
-		case m.Owner(id).Transactional():
-			// Going back would process records in a second transaction.
-		case m.now.Sub(time.UnixMilli(m.lastRecovery().at)) >= rewindCheckWindow:
-			m.log(slog.LevelWarn, "recovered offset could not be checked in time", id,
-				"topic", p.Topic, "partition", p.Index, "recovered", mg.unchecked[p],
-				"hint", "if Kafka has deleted that record, auto.offset.reset applies; see 'offset-sidecar groups seek'")
-		case !hasLeader:
-			continue
-		case start > mg.unchecked[p]:
-			m.log(slog.LevelWarn, "recovered offset has expired, restarting the partition from its first record", id,
-				"topic", p.Topic, "partition", p.Index, "recovered", mg.unchecked[p], "first", start,
-				"hint", "a running assign() consumer does not notice; stop it, and use 'offset-sidecar groups seek'")
-			mg.moveToLogStart(local, start)
-		}
-		mg.checked = append(mg.checked, p)
-	}
-}
-
-// dropCheckedRewinds removes what checkRewinds has settled from the group's record.
-func (mg *merge) dropCheckedRewinds(ed group.Editor) {
-	for _, p := range mg.checked {
-		delete(mg.unchecked, p)
-	}
-	ed.Put(group.RewindsRecord, mg.entry.id, mg.unchecked.encode())
 }

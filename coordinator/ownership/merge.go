@@ -10,198 +10,313 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// Every Read compares three values for each partition: the local offset, the upstream offset, and their base. A Write
-// is recorded in the base before it is sent and again once it is confirmed, so neither a lost response nor a failover
-// makes the sidecars take their own offset for someone else's.
-
-// none is the offset of a partition that has none.
-const none = -1
-
-func noOffset(p group.Partition) group.Offset { return group.Offset{Partition: p, Offset: none} }
-
-// resolve returns the offset that both sides get. This is rule 4.
-func resolve(base group.Base, local, upstream int64) int64 {
-	switch {
-	case !changedUpstream(base, upstream):
-		return local
-	case base == group.BaseAt(local):
-		return upstream
-	case local == none, upstream == none: // a deletion never wins against a commit
-		return max(local, upstream)
-	case local < max(base.Stored, base.Sent), upstream < base.Stored: // a rewind
-		// An upstream reset counts as a rewind only if it is below the last confirmed write. One that is only below an
-		// unconfirmed write looks like progress, so the higher offset wins.
-		return min(local, upstream)
-	}
-	return max(local, upstream)
-}
-
-func changedUpstream(base group.Base, upstream int64) bool {
-	return upstream != base.Stored && upstream != base.Sent
-}
-
 // importOffsets applies a Read of a group that others are not using. It reports false if the group must be read again.
-func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRecord, requested bool) bool {
-	current, transactional := m.isCurrent(e.id, record), m.Owner(e.id).Transactional()
-	claimed := r.Group.Holder != "" && !r.Group.Inherited
-	mg := merge{machine: m, entry: e, result: r, record: record, keptOut: claimed && !e.claim.hadGap}
-	mg.gap = !claimed || !m.isMirrored(e.id)
-	if m.isMirrored(e.id) || !current { // other groups are imported only once
+func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRecord, wanted intent) bool {
+	mg := m.newMerge(e, r, record)
+
+	// A group that is not mirrored is imported only once.
+	if mg.isMirrored || !mg.facts.isCurrent {
 		mg.compare()
 	}
 	if mg.err != nil {
 		m.actionFailed(e, a, &Result{Err: mg.err})
 		return false
 	}
-	if current && !m.state.Info(e.id).Exists && len(mg.imports) > 0 {
+
+	// If a deleted group has offsets to import, others have committed since its deletion.
+	isDeleted := mg.facts.isCurrent && !m.state.Info(e.id).Exists
+	if isDeleted && len(mg.imports) > 0 {
 		return m.abandonDeletion(e)
 	}
-	lapsed := !claimed && !e.claim.hadGap && mg.hasBases()
-	mg.rejoin = mg.rejoin || transactional && lapsed // rule 5
-	apply := func(ed group.Editor) {
-		m.importPauses(ed, e.id, record, r.Pauses)
-		mg.apply(ed, a.cluster, current)
+
+	// After a lapse, the outcome of the group's own transactions cannot be told from the commits of others.
+	hasJustLapsed := !mg.isClaimed && !e.claim.hadGap && mg.hasBases()
+	if mg.facts.isTransactional && hasJustLapsed {
+		mg.rejoin = true
 	}
-	if current && !mg.rejoin && len(mg.imports)+len(mg.deletions)+len(mg.overwritten) == 0 {
-		m.edit(apply) // only the bases change, and a full disk must not stop mirroring
-	} else if !m.editOrRetry(e, apply) {
+
+	if !mg.store(a.cluster) {
 		return false
 	}
-	if requested && e.demand.intent > toFetch {
-		e.usage.touch(m.now)
-	}
-	if transactional && claimed { // open transactions are its own from now on
-		e.pending.offsets = nil
-	} else if !current || len(r.Pending) > 0 {
-		m.notePending(e, r)
-	}
-	if !current {
-		m.status.Imports++
-	}
-	if !current || requested && !transactional {
-		e.demand.noteImport(m.now)
-	}
-	if e.usage.phase == refreshing && len(mg.imports) > 0 {
-		e.usage.phase = usedByOthers
-	}
-	if !current && (m.needsNoClaim(e.id) || !m.state.Info(e.id).Exists) {
-		m.renewOffsets(e, &r.Group)
-	}
-	e.claim.hadGap, e.pauses.stored, e.pauses.occupied = mg.gap, r.Pauses, r.PauseOffsetInUse
-	if len(mg.overwritten) > 0 {
-		// A direct consumer would start from the offset that has lost.
-		e.sync.expedite()
-	}
+	m.noteMerge(e, mg, wanted)
 	m.findChanges(e, a, r)
 	return true
 }
 
-// merge is the outcome of comparing a group's upstream offsets with its local ones.
+// noteMerge updates a group's entry once the records of a merge are stored.
+func (m *Machine) noteMerge(e *entry, mg *merge, wanted intent) {
+	r := mg.result
+	isImport := !mg.facts.isCurrent
+
+	// A fetch does not count as use, or a lag monitor would keep the group from being released.
+	if wanted != noIntent && e.demand.intent > toFetch {
+		e.usage.touch(m.now)
+	}
+	if e.usage.phase == refreshing && len(mg.imports) > 0 {
+		e.usage.becomeUsedByOthers()
+	}
+
+	if mg.facts.isTransactional && mg.isClaimed {
+		// From now on, open transactions are the group's own.
+		e.pending.forgetOffsets()
+	} else if isImport || len(r.Pending) > 0 {
+		m.notePending(e, r)
+	}
+
+	if isImport {
+		m.status.Imports++
+		e.demand.noteImport(m.now)
+		if m.needsNoClaim(e.id) || !m.state.Info(e.id).Exists {
+			m.renewOffsets(e, &r.Group)
+		}
+	} else if wanted != noIntent && !mg.facts.isTransactional {
+		e.demand.noteImport(m.now)
+	}
+
+	if mg.isFinal() {
+		e.claim.closeGap()
+	} else {
+		e.claim.openGap()
+	}
+	e.pauses.noteRead(r)
+
+	// Until the next write, a direct consumer would start from the offset that has lost.
+	if len(mg.overwritten) > 0 {
+		e.sync.expedite()
+	}
+}
+
+// merge is one comparison of a group's upstream offsets with its local ones. compare collects the outcome without
+// changing any record, and store then writes it.
 type merge struct {
-	machine    *Machine
-	entry      *entry
-	result     *Result
-	record     importRecord // before the merge
-	keptOut    bool         // the placeholder has been in the group since the previous Read
+	machine *Machine
+	entry   *entry
+	result  *Result
+
+	// The group before the merge.
+	record     importRecord
+	facts      groupFacts
+	isMirrored bool
+	wasShared  bool // its local offsets have been compared with this upstream cluster before
+	isClaimed  bool // the Read has found this cluster's placeholder
+	keptOut    bool // that placeholder has been in the group since the previous Read
+	recovery   recoveryRecord
 	bases      map[group.Partition]group.Base
+	pending    map[group.Partition]bool // the partitions with an offset in an open transaction
 	subscribed []string
 
+	// The outcome.
 	imports     []group.Offset
 	raised      []group.Offset // assumed rewinds that stop at the start of the log
 	deletions   []group.Partition
-	stored      []group.Offset // new bases
-	overwritten []group.Move   // upstream offsets that others have written, and that lose
-	gap         bool           // the group must still be compared under its claim
-	rejoin      bool           // the members' positions may be outdated
-	err         error          // why the group must be read again
+	newBases    []group.Offset
+	overwritten []group.Move // upstream offsets that others have written, and that lose
+	rejoin      bool         // the members' positions may be outdated
+	err         error        // why the group must be read again
 
 	unchecked uncheckedRewinds  // from earlier merges and this one
 	checked   []group.Partition // those of them that this merge settles
 }
 
-// wasShared reports whether the local offsets have been compared with this upstream cluster before.
-func (mg *merge) wasShared() bool {
-	return mg.record.state != notImported && mg.record.isFrom(mg.machine.cfg.UpstreamID())
+func (m *Machine) newMerge(e *entry, r *Result, record importRecord) *merge {
+	wasShared := record.state != notImported && record.isFrom(m.cfg.UpstreamID())
+	isClaimed := r.Group.hasOwnPlaceholder() && !r.Group.Inherited
+	recovery := m.lastRecovery()
+
+	return &merge{
+		machine:    m,
+		entry:      e,
+		result:     r,
+		record:     record,
+		isMirrored: m.isMirrored(e.id),
+		wasShared:  wasShared,
+		isClaimed:  isClaimed,
+		keptOut:    isClaimed && !e.claim.hadGap,
+		recovery:   recovery,
+		facts: groupFacts{
+			wasPrivate:      !wasShared && !record.isReleased(),
+			isReleased:      record.isReleased(),
+			isCurrent:       m.isCurrent(e.id, record),
+			isDeleting:      record.state == deleting,
+			isTransactional: m.Owner(e.id).Transactional(),
+			runsUnclaimed:   record.isImported() && m.isMemberless(e.id),
+			followsRecovery: record.isUnreadSince(recovery.at),
+		},
+	}
 }
 
-// hasBases reports whether the group's base records apply. An older version does not delete them.
-func (mg *merge) hasBases() bool { return mg.wasShared() && !mg.record.isReleased() }
+// isFinal reports whether the group is compared under its claim, so that others cannot outdate the result.
+func (mg *merge) isFinal() bool { return mg.isClaimed && mg.isMirrored }
 
+// hasBases reports whether the group's base records apply. An older version does not delete them.
+func (mg *merge) hasBases() bool { return mg.wasShared && !mg.record.isReleased() }
+
+// compare decides on each partition whose upstream offset is known.
 func (mg *merge) compare() {
-	m, id, r := mg.machine, mg.entry.id, mg.result
+	state := mg.machine.state
+	id := mg.entry.id
+
 	mg.unchecked = uncheckedRewinds{}
 	if mg.hasBases() {
-		mg.bases = m.state.Bases(id)
-		mg.unchecked = decodeRewinds(m.state.Lookup(group.RewindsRecord, id))
+		mg.bases = state.Bases(id)
+		mg.unchecked = decodeRewinds(state.Lookup(group.RewindsRecord, id))
 	}
-	_, mg.subscribed = m.state.GroupTopics(id)
-	upstream := map[group.Partition]group.Offset{}
-	for p := range mg.bases {
-		if _, exists := m.state.Offset(id, p, m.cfg.Topics); !exists {
-			upstream[p] = group.Offset{Partition: p, Offset: none}
-		}
-	}
-	uncommitted := r.onlyPending()
-	for local := range m.state.Offsets(id, m.cfg.Topics) {
-		// An offset that is merely not listed may be hidden by an ACL.
-		if p := local.Partition; (r.Absent[p] || uncommitted[p]) && mg.wasShared() && m.isMirrored(id) {
-			upstream[p] = group.Offset{Partition: p, Offset: none}
-		}
-	}
-	for _, o := range r.Offsets {
-		if o.Offset >= 0 {
-			upstream[o.Partition] = o
-		}
-	}
+	_, mg.subscribed = state.GroupTopics(id)
+	mg.pending = mg.result.pendingSet()
+
+	upstream := mg.upstreamOffsets()
 	for _, p := range slices.SortedFunc(maps.Keys(upstream), group.Partition.Compare) {
 		mg.comparePartition(upstream[p])
 	}
 	mg.checkRewinds()
-	if !mg.keptOut && slices.ContainsFunc(r.Pending, mg.mayHaveFetched) {
+
+	// Someone else's open transaction may yet move an offset that the members have already fetched.
+	if !mg.keptOut && slices.ContainsFunc(mg.result.Pending, mg.mayHaveFetched) {
 		mg.rejoin = true
 	}
 }
 
-func (mg *merge) comparePartition(o group.Offset) {
-	local, exists := mg.machine.state.Offset(mg.entry.id, o.Partition, mg.machine.cfg.Topics)
-	if !exists {
-		local = group.Offset{Partition: o.Partition, Offset: none}
+// upstreamOffsets returns the upstream offset of each partition to compare, with none where it has been deleted.
+func (mg *merge) upstreamOffsets() map[group.Partition]group.Offset {
+	m := mg.machine
+	upstream := map[group.Partition]group.Offset{}
+
+	// A partition that is gone on both sides is compared so that its base is removed.
+	for p := range mg.bases {
+		if _, exists := m.state.Offset(mg.entry.id, p, m.cfg.Topics); !exists {
+			upstream[p] = noOffset(p)
+		}
 	}
-	local.Offset = max(local.Offset, none)
-	local.Replaced = local.Replaced || local.TopicID != o.TopicID && local.TopicID != [16]byte{} && o.TopicID != [16]byte{}
-	base := mg.baseOf(local, o)
-	switch recorded, known := mg.bases[o.Partition]; {
-	case !known, recorded.Stored != o.Offset, !exists && o.Offset == none:
-		mg.stored = append(mg.stored, o)
-	case recorded.Sent != o.Offset: // that write may still arrive, so another must follow it
-		mg.machine.addChange(mg.entry, o.Partition, change{})
+
+	// Only an offset that was mirrored can have been deleted upstream. That takes proof, because one that is merely
+	// not listed may be hidden by an ACL.
+	if mg.wasShared && mg.isMirrored {
+		for local := range m.state.Offsets(mg.entry.id, m.cfg.Topics) {
+			if p := local.Partition; mg.result.Absent[p] || mg.pending[p] {
+				upstream[p] = noOffset(p)
+			}
+		}
 	}
-	switch differs := local.Offset != o.Offset; {
-	case !mg.upstreamWins(base, local, exists, o):
-		foreign := changedUpstream(base, o.Offset) || mg.machine.cfg.WhyPrivate(mg.entry.id) != nil // as in a handover in import mode
-		if differs && exists && o.Offset != none && foreign && mg.machine.isMirrored(mg.entry.id) {
-			mg.overwritten = append(mg.overwritten, group.NewMove(o, local.Offset, mg.machine.now))
+
+	// The offsets that the Read has found replace those defaults.
+	for _, o := range mg.result.Offsets {
+		if o.Offset >= 0 {
+			upstream[o.Partition] = o
 		}
-	case mg.assumesRewind(base, local, o):
-		mg.rewind(local, o)
-	case o.Offset != none:
-		mg.imports = append(mg.imports, o)
-		if differs {
-			delete(mg.unchecked, o.Partition)
-		}
-		if differs && !mg.onlyOwnTransactions() && (exists && !local.Imported || mg.mayHaveFetched(o.Partition)) {
-			mg.rejoin = true
-		}
-	case differs:
-		mg.deletions = append(mg.deletions, o.Partition)
-		delete(mg.unchecked, o.Partition)
+	}
+	return upstream
+}
+
+// comparePartition applies the rules to one partition, and adds the result to the outcome.
+func (mg *merge) comparePartition(upstream group.Offset) {
+	facts := mg.factsOf(upstream)
+	mg.updateBase(facts, upstream)
+
+	switch {
+	case !upstreamWins(facts):
+		mg.keepLocal(facts, upstream)
+	case assumesRewind(facts):
+		mg.rewind(facts.local, upstream)
+	case upstream.Offset != none:
+		mg.takeUpstream(facts, upstream)
+	case facts.local != none:
+		mg.deletions = append(mg.deletions, upstream.Partition)
+		delete(mg.unchecked, upstream.Partition)
 	}
 }
 
-// onlyOwnTransactions reports whether nothing but the group's own transactions can have changed its upstream offsets.
-func (mg *merge) onlyOwnTransactions() bool {
-	return mg.keptOut && mg.machine.Owner(mg.entry.id).Transactional()
+// factsOf gathers what the rules need to know about the partition of an upstream offset.
+func (mg *merge) factsOf(upstream group.Offset) partitionFacts {
+	m := mg.machine
+	p := upstream.Partition
+
+	local := noOffset(p)
+	from := noLocalOffset
+	if stored, exists := m.state.Offset(mg.entry.id, p, m.cfg.Topics); exists {
+		local = stored
+		local.Offset = max(stored.Offset, none)
+		from = originOf(stored, upstream)
+	}
+
+	// Under a denial, the base is merely the last offset that could be mirrored.
+	laggedAt := mg.recovery.laggedAt
+	mayHaveLostRewind := mg.record.isUnreadSince(laggedAt) && !m.wasDenied(mg.entry.id, p.Topic, laggedAt)
+
+	return partitionFacts{
+		group:             mg.facts,
+		base:              mg.baseOf(local, upstream),
+		local:             local.Offset,
+		upstream:          upstream.Offset,
+		origin:            from,
+		metadataDiffers:   metadataDiffers(local, upstream),
+		isUnsent:          mg.entry.sync.changes[p].committed,
+		inOpenTransaction: mg.pending[p],
+		mayHaveLostRewind: mayHaveLostRewind,
+	}
 }
+
+// originOf classifies a local offset. The upstream one can show a recreation before the topic metadata does.
+func originOf(local, upstream group.Offset) origin {
+	haveTopicIDs := local.TopicID != [16]byte{} && upstream.TopicID != [16]byte{}
+	switch {
+	case local.Replaced, haveTopicIDs && local.TopicID != upstream.TopicID:
+		return fromEarlierTopic
+	case local.Imported:
+		return fromImport
+	}
+	return fromCommit
+}
+
+// updateBase makes the upstream offset the partition's base, whichever side wins.
+func (mg *merge) updateBase(facts partitionFacts, upstream group.Offset) {
+	recorded, isRecorded := mg.bases[upstream.Partition]
+	isGone := facts.origin == noLocalOffset && upstream.Offset == none
+
+	switch {
+	case !isRecorded, recorded.Stored != upstream.Offset, isGone:
+		mg.newBases = append(mg.newBases, upstream)
+	case recorded.Sent != upstream.Offset:
+		// An unconfirmed write may still arrive, so it stays on record, and another must follow it.
+		mg.machine.addChange(mg.entry, upstream.Partition, change{})
+	}
+}
+
+// keepLocal saves an upstream offset that has lost if others wrote it, so that an operator can restore it.
+func (mg *merge) keepLocal(facts partitionFacts, upstream group.Offset) {
+	bothExist := facts.origin != noLocalOffset && facts.upstream != none
+	if !mg.isMirrored || !bothExist || facts.local == facts.upstream {
+		return
+	}
+
+	// A private group is mirrored only for its handover, so none of its upstream offsets are the sidecars' own.
+	isPrivate := mg.machine.cfg.WhyPrivate(mg.entry.id) != nil
+	if isPrivate || changedUpstream(facts.base, facts.upstream) {
+		mg.overwritten = append(mg.overwritten, group.NewMove(upstream, facts.local, mg.machine.now))
+	}
+}
+
+// takeUpstream imports an offset. If members may be reading from the one that it replaces, they must rejoin.
+func (mg *merge) takeUpstream(facts partitionFacts, upstream group.Offset) {
+	p := upstream.Partition
+	mg.imports = append(mg.imports, upstream)
+	if facts.local == facts.upstream {
+		return
+	}
+
+	delete(mg.unchecked, p)
+	if !mg.onlyOwnTransactions() && (mg.hasCommitted(p) || mg.mayHaveFetched(p)) {
+		mg.rejoin = true
+	}
+}
+
+// hasCommitted reports whether a partition's local offset is a commit, even if it is one in an earlier topic.
+func (mg *merge) hasCommitted(p group.Partition) bool {
+	local, exists := mg.machine.state.Offset(mg.entry.id, p, mg.machine.cfg.Topics)
+	return exists && !local.Imported
+}
+
+// onlyOwnTransactions reports whether nothing but the group's own transactions can have changed its upstream offsets.
+func (mg *merge) onlyOwnTransactions() bool { return mg.keptOut && mg.facts.isTransactional }
 
 // mayHaveFetched reports whether members may have a partition's offset: they read its topic, and it was not pending.
 func (mg *merge) mayHaveFetched(p group.Partition) bool {
@@ -209,64 +324,78 @@ func (mg *merge) mayHaveFetched(p group.Partition) bool {
 	return !withheld && slices.Contains(mg.subscribed, p.Topic)
 }
 
+// baseOf returns what the upstream cluster would have for a partition if no one else had changed it.
 func (mg *merge) baseOf(local, upstream group.Offset) group.Base {
-	base, known := mg.bases[local.Partition]
-	// No one else changes a claimed group's offsets. One that differs from its base is a transaction's outcome, was
-	// mirrored by an older version, or comes from a broker that is out of date.
-	accounted := known || local.Offset != none || len(mg.bases) == 0 && mg.entry.pending.offsets == nil
-	ours := mg.onlyOwnTransactions() || mg.keptOut && accounted && upstream.Offset != none
-	switch {
-	case mg.record.isReleased() && mg.record.covers(local):
+	// A group is released only when both sides are equal, so it needs no base records.
+	if mg.record.isReleased() && mg.record.covers(local) {
 		return group.BaseAt(local.Offset)
-	case mg.hasBases() && ours:
+	}
+	if mg.hasBases() && mg.isOwnOffset(local, upstream) {
 		return group.BaseAt(upstream.Offset)
-	case known:
+	}
+	if base, isRecorded := mg.bases[local.Partition]; isRecorded {
 		return base
 	}
 	return group.BaseAt(none)
 }
 
-// upstreamWins reports whether the local offset is replaced by a copy of the upstream one, or deleted like it.
-func (mg *merge) upstreamWins(base group.Base, local group.Offset, exists bool, o group.Offset) bool {
-	transactional := mg.machine.Owner(mg.entry.id).Transactional()
-	switch {
-	case !exists:
-		return mg.record.state != deleting || changedUpstream(base, o.Offset)
-	case local.Replaced: // an unchanged upstream offset is ours, written just after the topic was recreated
-		return changedUpstream(base, o.Offset) || transactional || !mg.machine.isCurrent(mg.entry.id, mg.record)
-	case local.Imported:
-		return !sameOffset(local, o)
-	case sameOffset(local, o): // only a copy is replaced by the outcome of another client's transaction
-		return slices.Contains(mg.result.Pending, o.Partition) && !transactional
-	case local.Offset == o.Offset: // the metadata differs
-		return mg.record.isReleased()
-	case !mg.wasShared() && !mg.record.isReleased(): // a group that was private keeps its own offsets
-		return false
-	case o.Offset == none && mg.entry.sync.changes[o.Partition].committed: // it may repeat the base in a recreated topic
-		return false
-	case local.Offset < o.Offset && mg.entry.sync.changes[o.Partition].committed && mg.record.isImported() &&
-		mg.machine.isMemberless(mg.entry.id):
-		return false // it may be a rewind of progress that the base does not show
+// isOwnOffset reports whether an upstream offset counts as the sidecars' own, whatever its base record says. No one
+// else changes a claimed group's offsets. One that differs from its record is a transaction's outcome, was mirrored by
+// an older version, or comes from a broker that is out of date.
+func (mg *merge) isOwnOffset(local, upstream group.Offset) bool {
+	if mg.onlyOwnTransactions() {
+		return true
 	}
-	return resolve(base, local.Offset, o.Offset) == o.Offset || mg.assumesRewind(base, local, o)
+	if !mg.keptOut || upstream.Offset == none {
+		return false
+	}
+
+	// An offset of which the sidecars have no trace predates the claim, and was hidden or pending at the import. The
+	// data of an older version has no bases at all, so there it is more likely one that was deleted locally.
+	_, isRecorded := mg.bases[local.Partition]
+	mayBeFromOlderVersion := len(mg.bases) == 0 && mg.entry.pending.offsets == nil
+	return isRecorded || local.Offset != none || mayBeFromOlderVersion
 }
 
-// sameOffset reports whether an upstream offset equals a local one. The metadata may have been too long for upstream.
+// sameOffset reports whether an upstream offset equals a local one.
 func sameOffset(local, upstream group.Offset) bool {
-	return local.Offset == upstream.Offset && (local.Metadata == upstream.Metadata || upstream.Metadata == "")
+	return local.Offset == upstream.Offset && !metadataDiffers(local, upstream)
 }
 
-// apply writes the records. If a failover keeps only the first of them, the next Read comes to the same result.
-func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
-	m, id := mg.machine, mg.entry.id
+// metadataDiffers ignores missing upstream metadata, because the local one may have been too long to mirror.
+func metadataDiffers(local, upstream group.Offset) bool {
+	return upstream.Metadata != "" && upstream.Metadata != local.Metadata
+}
+
+// store writes the outcome. It reports false if the disk is full, and the group cannot continue without the records.
+func (mg *merge) store(cluster string) bool {
+	apply := func(ed group.Editor) { mg.apply(ed, cluster) }
+
+	changesOffsets := len(mg.imports) > 0 || len(mg.deletions) > 0 || len(mg.overwritten) > 0
+	if changesOffsets || mg.rejoin || !mg.facts.isCurrent {
+		return mg.machine.editOrRetry(mg.entry, apply)
+	}
+
+	// Only the bases change, and a full disk must not stop mirroring.
+	mg.machine.edit(apply)
+	return true
+}
+
+// apply writes the records. Their order matters: if a failover keeps only the first of them, the next Read must come
+// to the same result.
+func (mg *merge) apply(ed group.Editor, cluster string) {
+	m := mg.machine
+	id := mg.entry.id
+
+	// These steps come first, because the next Read would see no need for them once the offsets are equal.
+	m.importPauses(ed, id, mg.record, mg.result.Pauses)
 	if mg.rejoin {
 		m.removeMembers(ed, id, "its upstream offsets may have changed while it was not claimed")
 	}
-	if len(mg.overwritten) > 0 && ed.Overwrite(id, mg.overwritten) {
-		mg.logOverwritten()
-	}
+	mg.saveOverwritten(ed)
 	ed.StampCluster(id, string(mg.record.cluster), cluster)
 	ed.Put(group.RewindsRecord, id, mg.unchecked.encode())
+
 	for _, o := range mg.imports {
 		if mg.onlyOwnTransactions() {
 			ed.CopyOwnTransaction(id, o)
@@ -280,20 +409,40 @@ func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
 	for _, p := range mg.deletions {
 		ed.DeleteOffset(id, p)
 	}
+
+	// The bases follow the offsets, or an upstream change that was not imported would look like the sidecars' own.
 	if !mg.hasBases() {
 		ed.DeleteBases(id)
 	}
-	ed.RecordStored(id, mg.stored)
+	ed.RecordStored(id, mg.newBases)
+
+	// The remaining records say that the comparison is complete.
 	mg.dropCheckedRewinds(ed)
-	if mg.gap {
-		putGap(ed, id)
-	} else {
+	if mg.isFinal() {
 		deleteGap(ed, id)
+	} else {
+		putGap(ed, id)
 	}
-	if !current {
-		found := max(mg.record.found, int32(len(mg.result.Offsets)))
-		m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), found: found, cluster: []byte(cluster)})
+	if !mg.facts.isCurrent {
+		m.putImport(ed, id, importRecord{
+			state:   imported,
+			at:      m.now.UnixMilli(),
+			found:   max(mg.record.found, int32(len(mg.result.Offsets))),
+			cluster: []byte(cluster),
+		})
 		ed.Put(group.DenialRecord, id, nil)
+	}
+}
+
+// saveOverwritten records and logs the upstream offsets that lose, unless they are on record already.
+func (mg *merge) saveOverwritten(ed group.Editor) {
+	if len(mg.overwritten) == 0 {
+		return
+	}
+
+	isNew := ed.Overwrite(mg.entry.id, mg.overwritten)
+	if isNew {
+		mg.logOverwritten()
 	}
 }
 

@@ -19,10 +19,31 @@ const pauseRewriteEvery = time.Minute
 type pauseCopy struct {
 	stored   string // what the upstream cluster has
 	occupied bool   // the upstream group has a real offset in the copy's place
-	sent     string // the last value that got a response
-	sentAt   time.Time
-	rejected error // that response
-	leftover bool  // that write has emptied the copy, but could not delete its offset
+
+	// The last write that got a response.
+	sent       string
+	sentAt     time.Time
+	rejected   error
+	offsetKept bool // it has emptied the copy, but could not delete its offset
+}
+
+func (c *pauseCopy) noteRead(r *Result) {
+	c.stored = r.Pauses
+	c.occupied = r.PauseOffsetInUse
+}
+
+// noteWrite records the response to a write. ErrPauseOffsetKept counts as a success.
+func (c *pauseCopy) noteWrite(pauses string, err error, now time.Time) {
+	c.sent = pauses
+	c.sentAt = now
+	c.offsetKept = errors.Is(err, ErrPauseOffsetKept)
+
+	if err != nil && !c.offsetKept {
+		c.rejected = err
+		return
+	}
+	c.rejected = nil
+	c.stored = pauses
 }
 
 var (
@@ -40,10 +61,15 @@ var (
 // CopyPauses has a group's pauses copied without delay. It returns nil if the upstream cluster already has the same.
 func (m *Machine) CopyPauses(now time.Time, id string) error {
 	m.now = now
-	e, local := m.track(id), m.state.ExportPauses(id)
-	switch {
-	case local == "" && (e == nil || !m.isMirrored(id) || m.isDenied(e) && e.pauses.stored == ""):
+	e := m.track(id)
+	local := m.state.ExportPauses(id)
+
+	// A group without pauses needs no copy, unless there may be one to empty.
+	if local == "" && !m.mayHavePauseCopy(e) {
 		return nil
+	}
+
+	switch {
 	case !m.isMirrored(id):
 		return errPausesNotMirrored
 	case e == nil || m.isDenied(e):
@@ -58,46 +84,74 @@ func (m *Machine) CopyPauses(now time.Time, id string) error {
 	return ErrPausesPending
 }
 
+// mayHavePauseCopy reports whether the upstream cluster may have pauses of a group. The entry may be nil.
+func (m *Machine) mayHavePauseCopy(e *entry) bool {
+	if e == nil || !m.isMirrored(e.id) {
+		return false
+	}
+	return !m.isDenied(e) || e.pauses.stored != ""
+}
+
 // HasLeftoverPauseOffset reports whether a resumed group still has the offset of its copy upstream.
 func (m *Machine) HasLeftoverPauseOffset(id string) bool {
 	e := m.entries[id]
-	return e != nil && e.pauses.leftover
+	return e != nil && e.pauses.offsetKept
 }
 
+// usesPauseOffset reports whether the copy, which is stored as an offset in __consumer_offsets, could overwrite a real
+// offset of the group.
 func (m *Machine) usesPauseOffset(e *entry) bool {
 	return e.pauses.occupied || slices.Contains(m.subscription(e), group.OffsetsTopic)
 }
 
-// pausesAreDue reports whether a mirrored group's pauses must be written now.
+// pausesAreDue reports whether a mirrored group's pauses must be written now. If they must be later, the entry is
+// revisited.
 func (m *Machine) pausesAreDue(e *entry) bool {
-	c, local := &e.pauses, m.state.ExportPauses(e.id)
-	if local == "" && c.stored == "" || e.claim.leftover || m.usesPauseOffset(e) {
+	copied := &e.pauses
+	local := m.state.ExportPauses(e.id)
+	if local == "" && copied.stored == "" {
 		return false
 	}
-	answered := local == c.sent && (local == c.stored || c.rejected != nil)
-	return !answered || m.lifecycle == running && m.dueOrRevisit(e, c.sentAt.Add(pauseRewriteEvery))
-}
 
-func (m *Machine) finishWritePauses(e *entry, a *Action, rejected error) {
-	c := &e.pauses
-	c.leftover = errors.Is(rejected, ErrPauseOffsetKept)
-	if c.leftover {
-		rejected = nil
+	// Kafka would reject the write while a leftover placeholder is in the group.
+	if e.claim.leftover || m.usesPauseOffset(e) {
+		return false
 	}
 
-	if rejected == nil {
-		c.stored = a.Pauses
-	} else if c.rejected == nil {
-		m.log(slog.LevelWarn, "cannot copy the group's pauses upstream", e.id, "err", rejected)
+	isSettled := local == copied.sent && (local == copied.stored || copied.rejected != nil)
+	if !isSettled {
+		return true
 	}
-	c.sent, c.sentAt, c.rejected = a.Pauses, m.now, rejected
+	return m.lifecycle == running && m.dueOrRevisit(e, copied.sentAt.Add(pauseRewriteEvery))
 }
 
-// importPauses restores the pauses of a group that this sidecar cluster has not read before. record predates the import.
+// finishWritePauses records the response to a WritePauses, and logs the first of a series of rejections.
+func (m *Machine) finishWritePauses(e *entry, a *Action, err error) {
+	wasRejected := e.pauses.rejected != nil
+	e.pauses.noteWrite(a.Pauses, err, m.now)
+
+	if e.pauses.rejected != nil && !wasRejected {
+		m.log(slog.LevelWarn, "cannot copy the group's pauses upstream", e.id, "err", err)
+	}
+}
+
+// importPauses restores the pauses of a group that this sidecar cluster has not read before, or not since a recovery.
+// record predates the import.
 func (m *Machine) importPauses(ed group.Editor, id string, record importRecord, pauses string) {
-	isNew := record.state == notImported || record.state != deleting && !m.state.Info(id).Exists
-	isNew = isNew && m.state.Lookup(group.ControlRecord, id) == nil
-	if (isNew || record.isUnreadSince(m.lastRecovery().at)) && m.isMirrored(id) && m.Owner(id) == (Owner{}) && ed.ImportPauses(id, pauses) {
+	if !m.isMirrored(id) || !m.Owner(id).isPlainLocal() {
+		return
+	}
+
+	// Once the sidecars know the group, the copy may be older than a resume.
+	wasNeverCreated := record.state != deleting && !m.state.Info(id).Exists
+	hasLocalControl := m.state.Lookup(group.ControlRecord, id) != nil
+	isNew := (record.state == notImported || wasNeverCreated) && !hasLocalControl
+	if !isNew && !record.isUnreadSince(m.lastRecovery().at) {
+		return
+	}
+
+	restored := ed.ImportPauses(id, pauses)
+	if restored {
 		m.log(slog.LevelInfo, "group is still paused, according to the upstream cluster", id)
 	}
 }

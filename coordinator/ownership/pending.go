@@ -47,6 +47,8 @@ type pending struct {
 	retryAt   time.Time // no check is made until then
 }
 
+func (p *pending) forgetOffsets() { p.offsets = nil }
+
 // discardCheck has the result of a ReadPending in flight ignored.
 func (p *pending) discardCheck() { p.action = nil }
 

@@ -2,8 +2,6 @@ package ownership
 
 import (
 	"encoding/binary"
-	"errors"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -90,57 +88,6 @@ func (m *Machine) wasDenied(id, topic string, at int64) bool {
 // isUnreadSince reports whether a group has not been read upstream since a recovery at the given time.
 func (r importRecord) isUnreadSince(at int64) bool {
 	return at != 0 && (r.state == stale || r.isReleased()) && r.at <= at
-}
-
-// assumesRewind reports whether a local commit loses only because the lost cluster may have rewound the partition
-// afterwards.
-func (mg *merge) assumesRewind(base group.Base, local, upstream group.Offset) bool {
-	isCommit := !local.Imported && !local.Replaced
-	isAhead := upstream.Offset != none && upstream.Offset < local.Offset
-	if !isCommit || !isAhead || resolve(base, local.Offset, upstream.Offset) != local.Offset {
-		return false
-	}
-
-	last := mg.machine.lastRecovery()
-	if changedUpstream(base, upstream.Offset) {
-		return mg.record.isUnreadSince(last.at)
-	}
-
-	// A rewind to the base itself leaves no trace, so a replica that may lag assumes one. Under a denial, the base is
-	// merely the last offset that could be mirrored.
-	return mg.record.isUnreadSince(last.laggedAt) && !mg.machine.wasDenied(mg.entry.id, local.Topic, last.laggedAt)
-}
-
-var errNoLogStart = errors.New("none of the group's partitions reports its first offset; check their leaders")
-
-// rewind carries out an assumed rewind. It stops at the start of the log, because a consumer with a lower offset uses
-// auto.offset.reset, which can skip its whole backlog.
-//
-// If only some partitions have no leader, they get the upstream offset and are checked later (leaderless.go).
-func (mg *merge) rewind(local, upstream group.Offset) {
-	start, known := mg.result.LogStarts[upstream.Partition]
-	switch {
-	case len(mg.result.LogStarts) == 0:
-		mg.err = errNoLogStart
-	case !known:
-		mg.machine.log(slog.LevelWarn, "using the upstream offset of a partition whose first offset cannot be read", mg.entry.id,
-			"topic", local.Topic, "partition", local.Index, "local", local.Offset, "upstream", upstream.Offset,
-			"hint", "the offset is checked once the partition has a leader")
-		mg.unchecked[upstream.Partition] = upstream.Offset
-		fallthrough
-	case start <= upstream.Offset:
-		mg.imports = append(mg.imports, upstream)
-		mg.rejoin = true
-	case start < local.Offset:
-		mg.moveToLogStart(upstream, start)
-	}
-}
-
-// moveToLogStart makes the group resume the partition of o from start.
-func (mg *merge) moveToLogStart(o group.Offset, start int64) {
-	raised := group.Offset{Partition: o.Partition, TopicID: o.TopicID, Offset: start, LeaderEpoch: -1}
-	mg.raised = append(mg.raised, raised)
-	mg.rejoin = true
 }
 
 // joinsWaitUntil returns when a request may be served without giving a partition a second consumer.

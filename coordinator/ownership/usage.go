@@ -1,0 +1,37 @@
+package ownership
+
+import "time"
+
+// usePhase is how a group without members is being released.
+type usePhase uint8
+
+const (
+	inUse             usePhase = iota // it is released after IdleAfter
+	longUnused                        // that time had passed before this activation
+	refreshing                        // it was idle, and the placeholder joins it to keep its offsets from expiring
+	usedByOthers                      // direct consumers or other sidecars use it, and keep its upstream offsets current
+	checkingExistence                 // it was released before this activation, and may have been deleted upstream
+)
+
+// usage decides when an unused group is released. Any use puts the group back in the phase inUse.
+type usage struct {
+	at    time.Time // when it last had members or a commit
+	phase usePhase
+}
+
+// touch records that the group was used at the given time.
+func (u *usage) touch(at time.Time) { *u = usage{at: at, phase: inUse} }
+
+// backdate sets the time of a use that precedes this activation.
+func (u *usage) backdate(at time.Time) { u.at = at }
+
+func (u *usage) becomeLongUnused() { u.phase = longUnused }
+
+func (u *usage) becomeUsedByOthers() { u.phase = usedByOthers }
+
+func (u *usage) startRefresh() { u.phase = refreshing }
+
+func (u *usage) startExistenceCheck() { u.phase = checkingExistence }
+
+// resetPhase ends any of those phases, without counting as a use.
+func (u *usage) resetPhase() { u.phase = inUse }
