@@ -14,18 +14,12 @@ import (
 // A group that the upstream cluster denies the sidecars is private: it is served from its local offsets. They ask again
 // at intervals, and before each request that depends on the upstream cluster.
 const (
-	DeniedFor    = 10 * time.Minute // the longest interval
-	recheckEvery = 5 * time.Second  // the first one for a group with members, so that a short denial does not cost the claim
-	recheckWait  = 2 * time.Second  // how long a request waits for the result
-)
-
-// denialPhase is how far a denied group has come in regaining access.
-type denialPhase uint8
-
-const (
-	standing   denialPhase = iota // the group is private, and nothing is sent upstream
-	rechecking                    // it is private, and is being read
-	probation                     // a Read, which needs only the Describe ACL, has succeeded; a Join or Write tests the Read ACL
+	// DeniedFor is the longest interval.
+	DeniedFor = 10 * time.Minute
+	// recheckEvery is the first one for a group with members, so that a short denial does not cost the claim.
+	recheckEvery = 5 * time.Second
+	// recheckWait is how long a request waits for the result.
+	recheckWait = 2 * time.Second
 )
 
 // isDenied reports whether the group is served without its upstream offsets for now. The entry may be nil.
@@ -42,40 +36,64 @@ func (m *Machine) scheduleRecheck(e *entry, record importRecord) {
 	if !m.isDenied(e) {
 		return
 	}
-	o, info, interval := &e.obstacle, m.state.Info(e.id), DeniedFor
-	if m.lacksACL(e) && info.InUse {
-		interval = min(max(recheckEvery, o.last.Sub(o.since)), DeniedFor)
-	}
+
+	// A group that does not exist needs access only to be deleted upstream.
+	info := m.state.Info(e.id)
 	recentlyDeleted := record.state == deleting && m.now.Sub(time.UnixMilli(record.at)) < forgetAfter
-	if (info.Exists || recentlyDeleted) && m.dueOrRevisit(e, o.last.Add(interval)) {
-		o.denial = rechecking
+	if !info.Exists && !recentlyDeleted {
+		return
+	}
+
+	interval := DeniedFor
+	if m.lacksACL(e) && info.InUse {
+		// Waiting as long as the denial has lasted doubles the interval each time.
+		hasLasted := e.obstacle.last.Sub(e.obstacle.since)
+		interval = min(max(recheckEvery, hasLasted), DeniedFor)
+	}
+	if m.dueOrRevisit(e, e.obstacle.last.Add(interval)) {
+		e.obstacle.startRecheck()
 	}
 }
 
 // needsUpstream reports whether a request for a denied group would get another response if access had been granted.
 func (m *Machine) needsUpstream(e *entry, req kmsg.Request, owner Owner) bool {
 	if txn, ok := req.(*kmsg.TxnOffsetCommitRequest); ok {
-		return txn.MemberID != "" || owner.Transactional() // only a member can be made to fetch the imported offsets
+		// Only a member can be made to fetch the offsets that a recheck imports.
+		return txn.MemberID != "" || owner.Transactional()
 	}
-	return m.startsConsuming(req) || m.isRefused(e, req) || owner.Transactional() && api.TraitsOf(req).Fetches
+
+	fetchesUpstream := owner.Transactional() && api.TraitsOf(req).Fetches
+	return fetchesUpstream || m.startsConsuming(req) || m.isRefused(e, req)
 }
 
 // AwaitRecheck retries a group that was denied before the request arrived. It returns Wait until the result is known,
 // for at most recheckWait, and Serve otherwise. Serve does not mean that access was restored.
 func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 	m.now = now
+
+	// Unlike an ACL, a missing login cannot be fixed while the sidecar runs.
 	e := m.entries[r.Group]
-	if e == nil || e.obstacle.kind != denied || api.NeedsLogin(e.obstacle.err) || e.obstacle.deniedAt > m.ticket(r) {
+	if e == nil || e.obstacle.kind != denied || api.NeedsLogin(e.obstacle.err) {
 		return Decision{Verdict: Serve}
 	}
-	until := m.waitUntil(r)
-	switch until = earlier(until, r.Wait.Since.Add(recheckWait)); {
-	case !now.Before(until), m.failedRecently(e):
+
+	// A denial that is newer than the request is the result that it has waited for.
+	ticket := m.ticket(r)
+	if e.obstacle.deniedAt > ticket {
 		return Decision{Verdict: Serve}
-	case e.obstacle.denial == probation:
+	}
+
+	until := m.waitUntil(r)
+	until = earlier(until, r.Wait.Since.Add(recheckWait))
+	if !now.Before(until) || m.failedRecently(e) {
+		return Decision{Verdict: Serve}
+	}
+
+	// On probation the group has been read already, and the next Join or Write decides.
+	if e.obstacle.denial == probation {
 		return m.await(e, r, until)
 	}
-	e.obstacle.denial = rechecking
+	e.obstacle.startRecheck()
 	return m.awaitImport(e, r, until)
 }
 
@@ -84,36 +102,66 @@ func (m *Machine) lacksACL(e *entry) bool {
 	return m.isDenied(e) && errors.Is(e.obstacle.err, kerr.GroupAuthorizationFailed)
 }
 
+// requiresImport reports whether a denial of access keeps a group from being served. See Config.RequireImport.
+func (m *Machine) requiresImport(id string) bool {
+	if !m.cfg.RequireImport || !m.mayImport(id) || m.isCurrent(id, m.importOf(id)) {
+		return false
+	}
+	committed, _ := m.state.GroupTopics(id)
+	return len(committed) == 0
+}
+
+// isRefused reports whether a request must fail because its group is denied and requires an import.
+func (m *Machine) isRefused(e *entry, req kmsg.Request) bool {
+	return m.lacksACL(e) && intentOf(req) != noIntent && m.requiresImport(e.id) &&
+		!m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
+}
+
+var importRequired = group.Problem{
+	Cause: "the upstream cluster denies the sidecars access to the group, and --require-import is set",
+	Hint:  ACLHint,
+}
+
 // deny stops using a group upstream for a while. It is served without its upstream offsets, unless it requires them.
 func (m *Machine) deny(e *entry, err error) {
-	o := &e.obstacle
-	logged := o.kind == denied && api.IsDenied(o.err) == api.IsDenied(err) && api.NeedsLogin(o.err) == api.NeedsLogin(err)
-	o.set(denied, m.now)
-	o.err, o.trouble, o.denial, e.retry = err, "", standing, retry{}
-	o.deniedAt, e.demand.intent = m.nextSequence(), noIntent
+	isRepeat := e.obstacle.isDeniedLike(err)
+	e.obstacle.becomeDenied(err, m.now, m.nextSequence())
+
+	// Nothing is retried, imported or mirrored until a recheck.
+	e.retry.reset()
+	e.demand.withdraw()
 	m.loseClaim(e)
 	e.sync.clearBehind()
+
 	if record := m.importOf(e.id); record.isReleased() {
 		m.unrelease(e, record)
 	}
-	if e.sync.transactions.noneAccepted && m.Owner(e.id) == (Owner{Local, Transactions}) { // it can still be served locally
-		m.edit(func(ed group.Editor) { putOwner(ed, e.id, Owner{}) })
+
+	// Before its first transaction, a group's local offsets are still complete, so it can be served from them.
+	if e.sync.transactions.noneAccepted && m.Owner(e.id) == (Owner{Local, Transactions}) {
+		m.edit(func(ed group.Editor) { putOwner(ed, e.id, Owner{Phase: Local}) })
 	}
+
+	if !isRepeat {
+		m.logDenial(e.id, err)
+	}
+}
+
+func (m *Machine) logDenial(id string, err error) {
 	switch {
-	case logged:
 	case api.NeedsLogin(err):
 		m.log(slog.LevelWarn,
-			"upstream requires a login and the sidecar has none: the group's offsets are neither imported nor mirrored", e.id,
-			"err", err, "hint", api.LoginHint)
-	case api.IsDenied(err) && m.requiresImport(e.id):
-		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
+			"upstream requires a login and the sidecar has none: the group's offsets are neither imported nor mirrored",
+			id, "err", err, "hint", api.LoginHint)
+	case api.IsDenied(err) && m.requiresImport(id):
+		m.log(slog.LevelWarn, "missing upstream ACLs for the group", id,
 			"hint", ACLHint+"; until then its clients get GROUP_AUTHORIZATION_FAILED, because --require-import is set")
 	case api.IsDenied(err):
-		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
+		m.log(slog.LevelWarn, "missing upstream ACLs for the group", id,
 			"hint", HintFor(err)+"; until then its offsets are neither imported "+
 				"nor mirrored, so its consumers can skip records; --require-import prevents that")
 	default:
-		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
+		m.log(slog.LevelError, "serving the group without its upstream offsets", id,
 			"err", err, "asked_again_in", DeniedFor.String(), "hint", unmirroredHint(err))
 	}
 }
@@ -122,6 +170,6 @@ func (m *Machine) deny(e *entry, err error) {
 func (m *Machine) accessRestored(e *entry) {
 	if e.obstacle.kind == denied {
 		m.log(slog.LevelInfo, "upstream access to the group restored", e.id)
-		e.obstacle.set(noObstacle, m.now)
+		e.obstacle.clear(m.now)
 	}
 }

@@ -92,26 +92,6 @@ func (m *Machine) mayImport(id string) bool {
 	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off
 }
 
-// requiresImport reports whether a denial of access keeps a group from being served. See Config.RequireImport.
-func (m *Machine) requiresImport(id string) bool {
-	if !m.cfg.RequireImport || !m.mayImport(id) || m.isCurrent(id, m.importOf(id)) {
-		return false
-	}
-	committed, _ := m.state.GroupTopics(id)
-	return len(committed) == 0
-}
-
-// isRefused reports whether a request must fail because its group is denied and requires an import.
-func (m *Machine) isRefused(e *entry, req kmsg.Request) bool {
-	return m.lacksACL(e) && intentOf(req) != noIntent && m.requiresImport(e.id) &&
-		!m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
-}
-
-var importRequired = group.Problem{
-	Cause: "the upstream cluster denies the sidecars access to the group, and --require-import is set",
-	Hint:  ACLHint,
-}
-
 // routeImport decides on a request for which needsImport is true. Without the upstream offsets, a client would skip
 // or repeat records, so the request waits and then gets an error that clients retry.
 func (m *Machine) routeImport(r *Request, record importRecord) Decision {
@@ -123,7 +103,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		return Decision{Verdict: RelayOnce}
 	}
 	e := m.entryOf(r.Group)
-	e.obstacle.askedAt = m.now
+	e.obstacle.noteAsked(m.now)
 	if r.Wait.Ticket != 0 && e.demand.readEnd > r.Wait.Ticket && !m.isActiveTransactional(e.id) {
 		if d, decided := m.routeAfterRead(e, wanted, newest); decided {
 			if e.isBlocked() && e.demand.intent == wanted { // other requests that still need a Read ask for it again
@@ -224,7 +204,7 @@ func (m *Machine) routeAfterRead(e *entry, wanted intent, newest bool) (Decision
 	case wanted == noIntent:
 		return Decision{Verdict: Serve}, true
 	case kind == otherType && wanted.joins():
-		return m.rejectOtherType(e, wanted == toJoinClassic, e.obstacle.group), true
+		return m.rejectOtherType(e, wanted, e.obstacle.group), true
 	case kind == otherType && (wanted == toFetch || m.isMirrored(e.id) || e.obstacle.group.Type != api.ConsumerGroup),
 		kind == otherMembers && !wanted.joins() && m.isMirrored(e.id):
 		return Decision{Verdict: RelayOnce}, true

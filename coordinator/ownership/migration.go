@@ -55,6 +55,13 @@ type migration struct {
 	neededAt   time.Time            // when a join was last rejected until the group is adopted
 }
 
+// keepUntil returns until when the state of a migration that has ended is still reported, or delays an adoption.
+func (s *migration) keepUntil() time.Time {
+	until := later(s.failedAt, s.configWarnedAt).Add(DeniedFor)
+	until = later(until, s.relayedAt.Add(ClaimSession))
+	return later(until, s.upstreamAt.Add(AdoptAfter))
+}
+
 // setOwner records the next phase of a migration. It reports false if the disk is full.
 func (m *Machine) setOwner(e *entry, owner Owner) bool {
 	if !m.editOrRetry(e, func(ed group.Editor) {
@@ -376,35 +383,6 @@ func (m *Machine) finishVacating(e *entry) {
 	}
 }
 
-// mayRelay reports whether a group without local members may be left to the upstream cluster, which would not
-// keep it paused.
-func (m *Machine) mayRelay(id string) bool {
-	info := m.state.Info(id)
-	return m.Mode(id) >= MirrorOffsets && m.Owner(id).Phase == Local && info.Members == 0 && !info.Controlled
-}
-
-// relayFromNowOn leaves a group to the upstream cluster because a join has found it in use there. A KIP-848
-// group returns by itself only if the sidecars have owned it before.
-func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
-	if m.isUsed(e.id) && !m.cfg.RejectDirect {
-		reason = DirectMembers
-	}
-	switch {
-	case !m.setOwner(e, Owner{Upstream, reason}):
-	case g.Type == api.StreamsGroup:
-		m.log(slog.LevelInfo, "classic consumer is joining an empty streams group, relaying its requests", e.id)
-	case reason == DirectMembers:
-		e.migration.failure = nil
-		m.log(slog.LevelInfo, "group has members upstream, relaying its requests", e.id,
-			"members", phrase.ShortList(g.Members, ", "),
-			"hint", "the sidecars adopt the group once all its members connect through them")
-	default:
-		m.log(slog.LevelInfo, "group uses the consumer protocol upstream and stays there", e.id,
-			"members", phrase.ShortList(g.Members, ", "),
-			"hint", "once all its members connect through sidecars, migrate it with 'offset-sidecar adopt'")
-	}
-}
-
 // nextRelayed is next for a group that the upstream cluster owns.
 func (m *Machine) nextRelayed(e *entry, owner Owner) *Action {
 	switch {
@@ -469,7 +447,7 @@ func (m *Machine) mayContinueAdoption(e *entry, owner Owner, g *UpstreamGroup) b
 			"members", e.migration.awaited, "hint", "it connects directly, or has died and its session has not expired yet")
 		m.cancelAdoption(e)
 	default:
-		e.obstacle.set(noObstacle, m.now)
+		e.obstacle.clear(m.now)
 	}
 	return false
 }

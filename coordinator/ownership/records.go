@@ -40,6 +40,8 @@ func (p Phase) IsUpstream() bool { return p >= Vacating }
 
 func (p Phase) isMigrating() bool { return p != Local && p != Upstream }
 
+func (p Phase) isAdoption() bool { return p == Adopting || p == Claiming }
+
 // Reason is why the upstream cluster has a group, or its offsets.
 type Reason int16
 

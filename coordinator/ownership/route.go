@@ -161,7 +161,7 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 		return m.awaitOrTimeout(e, r)
 	}
 	if m.isRefused(e, r.Body) {
-		e.obstacle.askedAt = m.now
+		e.obstacle.noteAsked(m.now)
 		return Decision{
 			Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code, Reason: group.RejectOther, Problem: importRequired,
 		}
@@ -314,7 +314,7 @@ func (m *Machine) routeAfterDescribe(r *Request) Decision {
 	case wanted == toJoinClassic && g.isEmptyStreamsGroup() && m.Mode(e.id) >= MirrorOffsets:
 		m.relayFromNowOn(e, DirectMembers, g)
 	case wanted.joins():
-		return m.rejectOtherType(e, wanted == toJoinClassic, g)
+		return m.rejectOtherType(e, wanted, g)
 	}
 	return Decision{Verdict: Relay}
 }
@@ -344,8 +344,8 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 			return rejectForOthers(otherSidecars, g, r.Body)
 		}
 		e := m.entryOf(r.Group)
-		e.obstacle.set(otherSidecars, now)
-		e.obstacle.group, e.obstacle.askedAt = g, now
+		e.obstacle.becomeBlocked(otherSidecars, g, now)
+		e.obstacle.noteAsked(now)
 		m.reportOthers(e)
 		m.advanceSoon(e)
 		return rejectForOthers(otherSidecars, g, r.Body)

@@ -94,7 +94,7 @@ func (m *Machine) updateStatus() (dormant int) {
 		}
 		if e.obstacle.trouble != "" {
 			h.Troubled++
-		} else if e.usage.phase != inUse && e.obstacle.kind < denied {
+		} else if e.usage.phase != inUse && !e.obstacle.isLasting() {
 			dormant++
 		}
 		h.Lag = max(h.Lag, e.sync.behind.length(m.now))
@@ -112,7 +112,7 @@ func (m *Machine) updateStatus() (dormant int) {
 
 func (m *Machine) isWaiting(e *entry) bool {
 	o := &e.obstacle
-	return o.kind < denied && o.reported && o.err != nil && m.now.Sub(o.last) < ErrorGap
+	return !o.isLasting() && o.reported && o.err != nil && m.now.Sub(o.last) < ErrorGap
 }
 
 // canServeFromLocalOffsets reports whether a group's requests go ahead while its import is failing.

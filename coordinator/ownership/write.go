@@ -229,8 +229,10 @@ func (m *Machine) finishBatch(e *entry) {
 // mirrorSucceeded ends the backoff and any trouble of a group whose offsets have reached the upstream cluster.
 func (m *Machine) mirrorSucceeded(e *entry) {
 	m.succeed(e)
+
+	// A rejected claim remains trouble, although commits are mirrored without one.
 	if e.claim.rejection == nil {
-		m.setTrouble(e, "")
+		m.endTrouble(e)
 	}
 }
 
