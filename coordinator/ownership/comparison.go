@@ -20,14 +20,14 @@ func (m *Machine) needsComparison(e *entry, id string, req kmsg.Request) bool {
 		return false
 	}
 
-	keptOut := e != nil && e.claim.isHeld() && !e.claim.hadGap
+	keptOut := e != nil && e.claim.hasKeptOthersOut()
 	return !keptOut && m.mayImport(id) && !m.isDenied(e) && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
 }
 
 // wasReadFor reports whether a Read has begun and ended since the request arrived. An earlier one does not count,
 // because a partition can move from a direct consumer at any moment. The entry may be nil.
 func (e *entry) wasReadFor(r *Request) bool {
-	return e != nil && r.Wait.Ticket != 0 && e.demand.readStart > r.Wait.Ticket
+	return e != nil && r.Wait.precedes(e.demand.readStart)
 }
 
 // mustBeCompared reports whether a request that waits for a Read is a consumer's fetch that cannot do without it.

@@ -130,7 +130,7 @@ func (m *Machine) finishDeletion(e *entry) {
 func (m *Machine) endDeletion(e *entry) bool {
 	// An earlier import, or a check in flight, may have seen the deleted offsets.
 	e.demand.expireImport()
-	e.pending.discardCheck()
+	e.pending.endCheck()
 	m.wake(e.id)
 
 	return m.editOrRetry(e, func(ed group.Editor) {

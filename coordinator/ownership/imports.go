@@ -1,13 +1,10 @@
 package ownership
 
 import (
-	"iter"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -31,8 +28,8 @@ func (m *Machine) importOf(id string) importRecord {
 }
 
 func (m *Machine) putImport(ed group.Editor, id string, r importRecord) {
-	if m.scan.lapse.holds && r.isImported() {
-		m.scan.reimported[id] = true
+	if r.isImported() {
+		m.scan.noteImport(id)
 	}
 	ed.Put(group.ImportRecord, id, r.encode())
 }
@@ -40,7 +37,8 @@ func (m *Machine) putImport(ed group.Editor, id string, r importRecord) {
 // isCurrent reports whether a group's local offsets include all that the upstream cluster has. An import has no effect
 // until the group exists, because direct consumers may use the group first.
 func (m *Machine) isCurrent(id string, r importRecord) bool {
-	return (r.state == deleting || r.isImported() && m.state.Info(id).Exists) && r.isFrom(m.cfg.UpstreamID())
+	isInEffect := r.isImported() && m.state.Info(id).Exists
+	return (isInEffect || r.state == deleting) && r.isFrom(m.cfg.UpstreamID())
 }
 
 // hasNewestOffsets reports whether a group's local offsets are, as far as is known, at least as new as those upstream.
@@ -59,6 +57,7 @@ func (m *Machine) hasNewestOffsets(id string, r importRecord) bool {
 // committedSince reports whether a client has committed for the group after the given Unix milliseconds.
 func (m *Machine) committedSince(id string, at int64) bool { return m.lastCommit(id) > at }
 
+// lastCommit returns the Unix milliseconds of a group's newest commit through the sidecars, or 0.
 func (m *Machine) lastCommit(id string) (at int64) {
 	for o := range m.state.Offsets(id, m.cfg.Topics) {
 		if !o.Imported {
@@ -68,230 +67,100 @@ func (m *Machine) lastCommit(id string) (at int64) {
 	return at
 }
 
-// needsImport reports whether a request cannot be served locally until its group has been read upstream.
-func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record importRecord) bool {
-	wanted := intentOf(req)
-	if wanted == noIntent { // a member's heartbeat must not succeed if others have its partitions
-		traits := api.TraitsOf(req)
-		outdated := record.state == stale || record.isReleased() && m.lifecycle != releasing
-		return outdated && (traits.Heartbeat || traits.Waits) && m.state.Info(id).Members > 0 &&
-			!m.isDenied(e) && m.modeOf(id) != Off
-	}
-	awaitsRead := m.addsTransactionalMember(id, req) && (e == nil || m.now.Sub(e.sync.readAt) >= ImportValidFor)
-	if m.isCurrent(id, record) && !e.isBlocked() && !awaitsRead {
-		return false
-	}
-	fetchesNewGroup := wanted == toFetch && !m.state.Info(id).Exists // others may have committed since the import
-	if m.isDenied(e) || m.wasJustImported(e) && !fetchesNewGroup {
-		return false
-	}
-	return m.mayImport(id) && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
-}
-
 func (m *Machine) mayImport(id string) bool {
 	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off
 }
 
-// routeImport decides on a request for which needsImport is true. Without the upstream offsets, a client would skip
-// or repeat records, so the request waits and then gets an error that clients retry.
-func (m *Machine) routeImport(r *Request, record importRecord) Decision {
-	wanted, newest := intentOf(r.Body), m.hasNewestOffsets(r.Group, record)
-	if wanted == toFetch && record.state == idle {
-		if m.startsConsuming(r.Body) {
-			m.edit(func(ed group.Editor) { ed.Touch(r.Group, "") })
-		}
-		return Decision{Verdict: RelayOnce}
-	}
-	e := m.entryOf(r.Group)
-	e.obstacle.noteAsked(m.now)
-	if r.Wait.Ticket != 0 && e.demand.readEnd > r.Wait.Ticket && !m.isActiveTransactional(e.id) {
-		if d, decided := m.routeAfterRead(e, wanted, newest); decided {
-			if e.isBlocked() && e.demand.intent == wanted { // other requests that still need a Read ask for it again
-				e.demand.intent = noIntent
-			}
-			return d
-		}
-	}
-	until := m.waitUntil(r)
-	if wanted == toJoinConsumer && e.obstacle.hasClassicReaders() {
-		until = earlier(until, r.Wait.Since.Add(quirks.MaxHeartbeatWait))
-	}
-	if newest && m.mayGoAhead(e, r) {
-		since, silent := m.silentSince(e)
-		if silent && m.now.Sub(since) >= silentAfter {
-			if !m.state.Info(e.id).InUse { // groups with members are retried often anyway
-				e.retry.shorten()
-			}
-			m.advanceSoon(e)
-			return Decision{Verdict: Serve}
-		}
-		until = earlier(until, since.Add(silentAfter))
-	}
-	if !m.now.Before(until) {
-		if wanted == toFetch {
-			e.demand.noteTimedOutFetch(r, m.now)
-		}
-		m.advanceSoon(e)
-		return m.importTimedOut(e, r, wanted)
-	}
-	return m.awaitImport(e, r, until)
-}
-
-// mayGoAhead reports whether a request may be served from the local offsets if the upstream cluster is silent.
-func (m *Machine) mayGoAhead(e *entry, r *Request) bool {
-	if m.mustBeCompared(r) {
-		return false
-	}
-	return !e.isBlocked() && !m.addsTransactionalMember(e.id, r.Body) && !m.startsWithoutOffset(r)
-}
-
-// awaitImport is like await, and has the group read.
-func (m *Machine) awaitImport(e *entry, r *Request, until time.Time) Decision {
-	d := &e.demand
-	if !m.isAwaited(e) {
-		d.intent = noIntent
-	}
-	wanted := intentOf(r.Body)
-	if wanted.joins() || api.MemberOf(r.Body) != "" {
-		e.claim.wantedUntil = m.now.Add(membersExpectedFor)
-	}
-	if wanted >= d.intent {
-		d.intent = max(wanted, toFetch)
-		d.topics, d.topicIDs = group.TopicsOf(r.Body, m.cfg.Topics), group.UnnamedTopics(r.Body, m.cfg.Topics)
-	}
-	return m.await(e, r, until)
-}
-
-// startsWithoutOffset reports whether a request starts a group without live members on a partition that has no local
-// offset. Others may have committed one upstream while the group was not claimed.
-func (m *Machine) startsWithoutOffset(r *Request) bool {
-	for p := range m.partitionsOf(r) {
-		if o, ok := m.state.Offset(r.Group, p, m.cfg.Topics); (!ok || o.Offset < 0) && !m.isLocalTopic(p.Topic) {
-			return !m.hasHeardFromMember(r.Group)
-		}
-	}
-	return false
-}
-
-// partitionsOf iterates over the partitions that a fetch names or a join subscribes to. An unknown topic has one.
-func (m *Machine) partitionsOf(r *Request) iter.Seq[group.Partition] {
-	return func(yield func(group.Partition) bool) {
-		if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok {
-			topics, _ := fetchedTopics(fetch, r.Group)
-			for _, t := range topics {
-				for _, i := range t.Partitions {
-					if !yield(group.Partition{Topic: m.topicName(t.Topic, t.TopicID), Index: i}) {
-						return
-					}
-				}
-			}
-			return
-		}
-		for _, topic := range group.TopicsOf(r.Body, m.cfg.Topics) {
-			_, partitions, _ := m.cfg.Topics.Topic(topic)
-			for i := range max(partitions, 1) {
-				if !yield(group.Partition{Topic: topic, Index: i}) {
-					return
-				}
-			}
-		}
-	}
-}
-
-// routeAfterRead decides on a request whose group was read while it waited, and was not imported.
-func (m *Machine) routeAfterRead(e *entry, wanted intent, newest bool) (Decision, bool) {
-	switch kind := e.obstacle.kind; {
-	case wanted == noIntent:
-		return Decision{Verdict: Serve}, true
-	case kind == otherType && wanted.joins():
-		return m.rejectOtherType(e, wanted, e.obstacle.group), true
-	case kind == otherType && (wanted == toFetch || m.isMirrored(e.id) || e.obstacle.group.Type != api.ConsumerGroup),
-		kind == otherMembers && !wanted.joins() && m.isMirrored(e.id):
-		return Decision{Verdict: RelayOnce}, true
-	case !e.isBlocked() && !newest && m.servesUpstream(e.id, wanted, e.demand.upstreamType):
-		return Decision{Verdict: RelayOnce}, true
-	}
-	return Decision{}, false
-}
-
-// servesUpstream reports whether a request for a group that the sidecars do not use is left to the upstream cluster.
-func (m *Machine) servesUpstream(id string, wanted intent, upstream api.GroupType) bool {
-	return wanted == toFetch || wanted == toCommit && upstream == api.ConsumerGroup && m.isMirrored(id)
-}
-
-// silentSince returns since when attempts to reach the upstream cluster have been failing or outstanding. If there are
-// none, it returns the current time and false.
-func (m *Machine) silentSince(e *entry) (time.Time, bool) {
-	switch {
-	case m.failedRecently(e):
-		return e.retry.since, true
-	case e.action != nil && e.action.Kind != Join:
-		return e.action.waitingSince, true
-	case e.slot.queuedIn != nil && m.isStalled(e.slot.queuedIn):
-		return e.slot.since, true
-	}
-	return m.now, false
-}
-
-func (m *Machine) importTimedOut(e *entry, r *Request, wanted intent) Decision {
-	switch {
-	case wanted == noIntent:
-		return Decision{Verdict: Serve}
-	case e.obstacle.hasClassicReaders():
-		return rejectForOthers(e.obstacle.kind, e.obstacle.group, r.Body)
-	}
-	return timeout(r.Body)
-}
-
 // nextImport is next for a local group that is not current, or whose import a request waits for.
 func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action {
+	// A group is claimed only after its import.
 	if e.claim.phase == queued || e.claim.phase == granted {
 		m.unclaim(e)
 	}
-	switch info := m.state.Info(e.id); {
-	case m.wantsImport(e), info.Exists && m.needsOffsets(e, owner, record):
-		if m.lifecycle.awaitsStart() && !m.wantsImport(e) && !m.failing[e] { // requests do not wait while retries keep failing
-			m.revisitAt(e, m.now.Add(FirstRetry))
-		} else if m.acquireSlot(e) {
-			return m.readAction(e, record)
-		}
-	case owner.Phase == Writing && m.lifecycle == running: // it has no offsets
-		return m.nextWriting(e)
-	case e.claim.isHeld() && (info.Exists || m.lifecycle == releasing || m.dueOrRevisit(e, e.usage.at.Add(unusedImportFor))):
-		return leaveAction(e)
-	case !info.Exists && record.state != notImported && m.lifecycle != releasing && m.Mode(e.id) != Passthrough:
-		if m.dueOrRevisit(e, later(e.usage.at, e.demand.imported.since).Add(unusedImportFor)) {
-			m.editOrRetry(e, func(ed group.Editor) { m.forgetImport(ed, e.id) })
-		} else if m.wasJustImported(e) {
-			m.revisitAt(e, m.now.Add(changeDelay+m.now.Sub(e.demand.imported.since))) // a first join has no record yet
-		}
-	case e.usage.phase == checkingExistence && m.lifecycle == running:
-		return m.nextDescribe(e, 0)
-	default:
-		m.skipChanges(e)
+
+	if m.wantsImport(e) {
+		return m.nextRead(e, record)
 	}
+	if !m.state.Info(e.id).Exists || !m.needsOffsets(e, owner, record) {
+		return m.nextWithoutImport(e, owner, record)
+	}
+
+	// Before Start, only requests cause imports. One that has failed is retried all the same, because requests stop
+	// waiting for it while it keeps failing.
+	if m.lifecycle.awaitsStart() && !m.failing[e] {
+		m.revisitAt(e, m.now.Add(FirstRetry))
+		return nil
+	}
+	return m.nextRead(e, record)
+}
+
+// nextWithoutImport is next for a local group that is not current and need not be, such as a released one, or one that
+// was imported but never created. It cleans up after the group.
+func (m *Machine) nextWithoutImport(e *entry, owner Owner, record importRecord) *Action {
+	// This handover has no offsets to write.
+	if owner.Phase == Writing && m.lifecycle == running {
+		return m.nextWriting(e)
+	}
+
+	// A group that does not exist keeps its claim and its import for a while, because members may be about to join.
+	awaitsCreation := !m.state.Info(e.id).Exists && m.lifecycle != releasing
+	if e.claim.isHeld() && (!awaitsCreation || m.dueOrRevisit(e, e.usage.at.Add(unusedImportFor))) {
+		return leaveAction(e)
+	}
+
+	// In the mode Passthrough, the import record is all that shows that the group was adopted.
+	if awaitsCreation && record.state != notImported && m.Mode(e.id) != Passthrough {
+		m.expireUnusedImport(e)
+		return nil
+	}
+
+	if e.usage.phase == checkingExistence && m.lifecycle == running {
+		return m.nextDescribe(e, withoutPause)
+	}
+	m.skipChanges(e)
 	return nil
+}
+
+// expireUnusedImport deletes the records of a group that has not been created within unusedImportFor.
+func (m *Machine) expireUnusedImport(e *entry) {
+	importedAt := e.demand.imported.since
+	if m.dueOrRevisit(e, later(e.usage.at, importedAt).Add(unusedImportFor)) {
+		m.editOrRetry(e, func(ed group.Editor) { m.forgetImport(ed, e.id) })
+		return
+	}
+
+	// A first join creates the group without a record that Observe would see, so poll for it at doubling intervals.
+	if m.wasJustImported(e) {
+		m.revisitAt(e, m.now.Add(changeDelay+m.now.Sub(importedAt)))
+	}
 }
 
 // needsOffsets reports whether a group that exists but is not current must be imported without waiting for a request.
 func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool {
-	abandoned := e.usage.phase == longUnused || m.now.Sub(e.usage.at) >= forgetAfter
+	// Such a group was denied before this activation, or its mode was off.
+	wasPrivate := record.state == notImported && e.obstacle.kind != denied
+	mayHaveUnwrittenCommits := record.state == stale || e.sync.isBehind()
+
+	// A stopping sidecar reads a group only to write its last commits.
+	if m.lifecycle == releasing {
+		return m.mayImport(e.id) && !wasPrivate && mayHaveUnwrittenCommits
+	}
+
+	isAbandoned := e.usage.phase == longUnused || m.now.Sub(e.usage.at) >= forgetAfter
 	switch {
-	case (owner.Phase != Local || e.usage.phase == refreshing) && m.lifecycle != releasing:
-		return true
-	case m.isRechecking(e) && m.lifecycle != releasing:
+	case owner.Phase != Local, e.usage.phase == refreshing, m.isRechecking(e):
 		return true
 	case !m.mayImport(e.id):
 		return false
-	case e.isBlocked() && abandoned && m.lifecycle != releasing: // a stop checks once more
+	case e.isBlocked() && isAbandoned:
+		// Its consumers have moved elsewhere, so polling until the others leave might never end.
 		return false
-	case record.state == notImported && e.obstacle.kind != denied: // access was denied earlier, or its mode was off
-		return m.lifecycle != releasing && m.isConsuming(e.id)
-	case m.lifecycle == releasing:
-		return record.state == stale || e.sync.isBehind()
+	case wasPrivate:
+		return m.isConsuming(e.id)
 	}
+
 	info := m.state.Info(e.id)
-	return record.state == stale || e.sync.isBehind() || info.InUse || info.Controlled || e.obstacle.kind == denied
+	return mayHaveUnwrittenCommits || info.InUse || info.Controlled || e.obstacle.kind == denied
 }
 
 // isConsuming reports whether a group has local members that subscribe to upstream topics.
@@ -318,60 +187,93 @@ func (m *Machine) nextRead(e *entry, record importRecord) *Action {
 	return m.readAction(e, record)
 }
 
+// readAction returns a Read that covers a local group's topics, and those of a request that waits for it.
 func (m *Machine) readAction(e *entry, record importRecord) *Action {
 	committed, subscribed := m.state.GroupTopics(e.id)
-	beforeRelease := m.now.Sub(e.usage.at) >= m.cfg.IdleAfter
 	a := &Action{
 		Kind:             Read,
 		Claim:            e.claim.member,
-		ProbeProtocol:    m.state.Info(e.id).ConsumerProtocol,
 		Topics:           append(committed, subscribed...),
+		ProbeProtocol:    m.state.Info(e.id).ConsumerProtocol,
 		ProbeOffsetTopic: m.hasFailedFor(e, NoOffsetsTopicTimeout),
 		WithLogStarts:    record.isUnreadSince(m.lastRecovery().at) || m.hasUncheckedRewinds(e.id),
 		Fenced:           e.claim.fenced,
-		OnlyIfUnclaimed:  m.isCurrent(e.id, record) && !e.claim.hadGap && !m.Owner(e.id).Transactional() && !beforeRelease,
 	}
+
 	if m.wantsImport(e) {
-		a.Topics, a.TopicIDs = append(a.Topics, e.demand.topics...), e.demand.topicIDs
-		a.ProbeProtocol, a.OnlyIfUnclaimed = a.ProbeProtocol || e.demand.intent == toJoinConsumer, false
+		a.Topics = append(a.Topics, e.demand.topics...)
+		a.TopicIDs = e.demand.topicIDs
+		if e.demand.intent == toJoinConsumer {
+			a.ProbeProtocol = true
+		}
+		return a
 	}
+
+	// While the placeholder has stayed in the group, no one else can have deleted an offset or opened a transaction.
+	wasProtected := m.isCurrent(e.id, record) && !e.claim.hadGap
+	precedesRelease := m.now.Sub(e.usage.at) >= m.cfg.IdleAfter
+	a.OnlyIfUnclaimed = wasProtected && !m.Owner(e.id).Transactional() && !precedesRelease
 	return a
 }
 
 // finishRead imports a group, compares it, or finds that others have it.
 func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
-	owner := m.Owner(e.id)
-	switch {
-	case a.sequence < e.claim.readsAfter:
+	// The result predates a lapse or the deletion of the group.
+	if a.sequence < e.claim.readsAfter {
 		return
-	case owner.Phase.IsUpstream():
+	}
+
+	owner := m.Owner(e.id)
+	if owner.Phase.IsUpstream() {
 		m.finishAdoptionRead(e, a, r)
 		return
 	}
+
 	m.noteClaim(e, &r.Group)
-	e.claim.classicOnly = r.NoConsumerProtocol
-	record := m.importOf(e.id)
+	e.claim.noteProtocolProbe(r)
 	if r.Group.ExcludesClassic() || len(r.Group.Members) > 0 {
 		m.foundOthers(e, a, r)
 		return
 	}
+
+	if !m.foundVacant(e, owner, a, r) {
+		return
+	}
+	m.clearObstacle(e)
+
+	// A Read does not end the backoff of another action that the upstream cluster has rejected.
+	if m.failing[e] || e.retry.kind == Read {
+		m.succeed(e)
+	}
+	e.demand.satisfyByRead(a.sequence, m.nextSequence(), r.Group.Type)
+}
+
+// foundVacant handles a Read that has found no others in a local group. It merges the offsets, unless the waiting
+// request is left to the upstream cluster. It reports false if the group must be read again.
+func (m *Machine) foundVacant(e *entry, owner Owner, a *Action, r *Result) bool {
+	record := m.importOf(e.id)
 	wanted := noIntent
 	if m.wantsImport(e) {
 		wanted = e.demand.intent
 	}
-	newest := m.hasNewestOffsets(e.id, record)
-	switch {
-	case wanted.joins() && r.Group.Type == api.ConsumerGroup && r.Group.Holder == "" && !newest && m.mayRelay(e.id):
+
+	if m.hasNewestOffsets(e.id, record) {
+		return m.importOffsets(e, a, r, record, wanted)
+	}
+
+	// A KIP-848 group stays upstream until it is adopted, even while it is empty.
+	isConsumerGroup := r.Group.Type == api.ConsumerGroup && !r.Group.hasOwnPlaceholder()
+	if wanted.joins() && isConsumerGroup && m.mayRelay(e.id) {
 		m.relayFromNowOn(e, ConsumerProtocol, &r.Group)
-	case !newest && m.servesUpstream(e.id, wanted, r.Group.Type) && !owner.Transactional() &&
-		!(m.state.Info(e.id).Exists && m.needsOffsets(e, owner, record)): // the request is relayed without an import
-	case !m.importOffsets(e, a, r, record, wanted):
-		return
+		return true
 	}
-	m.clearObstacle(e)
-	if m.failing[e] || e.retry.kind == Read {
-		m.succeed(e)
+
+	// A request that will be relayed is no reason for an import, and for the claim that follows it.
+	if m.servesUpstream(e.id, wanted, r.Group.Type) && !owner.Transactional() {
+		isNeededAnyway := m.state.Info(e.id).Exists && m.needsOffsets(e, owner, record)
+		if !isNeededAnyway {
+			return true
+		}
 	}
-	e.demand.intent, e.demand.upstreamType = noIntent, r.Group.Type
-	e.demand.readStart, e.demand.readEnd = a.sequence, m.nextSequence()
+	return m.importOffsets(e, a, r, record, wanted)
 }

@@ -104,9 +104,8 @@ type activation struct {
 	urgent, background pool // schedule.go
 	pacing             pacing
 	load               load
-	claims             claimBudget         // claim.go
-	rechecks           int                 // ReadPending actions in flight
-	recheckedAt        time.Time           // when the last one succeeded
+	claims             claimBudget // claim.go
+	pendingChecks      pendingChecks
 	changedOffsets     int                 // the size of all entries' changes
 	failing            map[*entry]bool     // entries whose last action did not reach the group's coordinator
 	topicIDs           map[string][16]byte // of the topics with mirrored offsets
@@ -273,7 +272,7 @@ func (m *Machine) Observe(now time.Time, records []group.Record) {
 func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
 	m.now = now
 	if a.Kind == ReadPending {
-		m.rechecks--
+		m.pendingChecks.noteEnded()
 	}
 	e := m.entries[a.Group]
 	switch {

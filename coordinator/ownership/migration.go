@@ -27,6 +27,9 @@ const (
 	justAdoptedFor  = 5 * time.Second        // for the members of an adopted group to rejoin
 )
 
+// withoutPause is the interval for a Describe that is not part of a poll.
+const withoutPause time.Duration = 0
+
 // migration is the state of a group's migration that is not replicated.
 type migration struct {
 	since    time.Time // when the current phase began, this activation first saw it, or an adoption's outage ended

@@ -2,7 +2,6 @@ package ownership
 
 import (
 	"log/slog"
-	"maps"
 	"slices"
 	"time"
 
@@ -30,81 +29,27 @@ const (
 	maxHiddenTopics = 100 // that one check passes on to the next
 )
 
-// pending tracks a local group's offsets in upstream transactions.
-type pending struct {
-	// offsets are the partitions with a pending offset, and the offset that counts meanwhile.
-	offsets map[group.Partition]int64
-	since   time.Time // when they were first seen
-	ended   bool      // the last check found none; Kafka shows that a moment before the outcome
-	// checked maps each topic that was checked to whether the result is final. It is not if the topic was unknown or
-	// had pending offsets.
-	checked map[string]bool
-	hidden  []string // the topics that the last check could not see, for lack of an ACL
-
-	action    *Action // a ReadPending; it runs beside the entry's other actions, which may take seconds
-	checkedAt time.Time
-	sequence  uint64    // when the last check ended
-	retryAt   time.Time // no check is made until then
-}
-
-func (p *pending) forgetOffsets() { p.offsets = nil }
-
-// discardCheck has the result of a ReadPending in flight ignored.
-func (p *pending) discardCheck() { p.action = nil }
-
-func (p *pending) keepUntil() time.Time {
-	if p.offsets != nil {
-		return p.since.Add(PendingWindow)
-	}
-	return later(p.checkedAt.Add(PendingRetry), p.retryAt)
-}
-
-// notePending records the pending offsets that a read has found.
+// notePending records the pending offsets that a read has found, and logs the topics that have become hidden.
 func (m *Machine) notePending(e *entry, r *Result) {
-	p := &e.pending
 	for _, topic := range r.Hidden {
-		if !slices.Contains(p.hidden, topic) {
+		if !slices.Contains(e.pending.hidden, topic) {
 			m.log(slog.LevelWarn, "missing upstream ACLs for a topic of the group", e.id, "topic", topic,
 				"hint", "grant READ on the topic; until then its offsets cannot be imported or committed")
 		}
 	}
-	p.checkedAt, p.hidden = m.now, r.Hidden
-	if p.offsets != nil && len(r.Pending) == 0 && !p.ended {
-		p.ended = true
-		return
-	}
-	if p.offsets == nil {
-		p.since = m.now
-	}
-	p.offsets, p.ended = nil, false
-	if len(r.Pending) > 0 {
-		p.offsets = map[group.Partition]int64{}
-	}
-	for _, partition := range r.Pending {
-		p.offsets[partition] = -1
-	}
-	for _, o := range r.Offsets {
-		if _, isPending := p.offsets[o.Partition]; isPending {
-			p.offsets[o.Partition] = o.Offset
-		}
-	}
-	if p.checked == nil {
-		p.checked = map[string]bool{}
-	}
-	maps.DeleteFunc(p.checked, func(_ string, final bool) bool { return !final }) // they must be checked again
-	for _, topic := range r.Checked {
-		isPending := slices.ContainsFunc(r.Pending, func(p group.Partition) bool { return p.Topic == topic })
-		p.checked[topic] = !isPending && !m.isUnknownTopic(topic) && !slices.Contains(r.Hidden, topic)
-	}
+	e.pending.noteResult(r, m.cfg.Topics, m.now)
 }
 
 // PendingOffsets returns a local group's partitions whose newest offset is in an open upstream transaction, with the
 // offset that counts meanwhile. The caller must not modify the result.
 func (m *Machine) PendingOffsets(now time.Time, id string) map[group.Partition]int64 {
+	// The wait has a limit, because an upstream cluster may never show how the transaction ends.
 	e := m.entries[id]
 	if e == nil || now.Sub(e.pending.since) >= PendingWindow {
-		return nil // an upstream cluster may never show how the transaction ends
+		return nil
 	}
+
+	// The fetches of these groups are relayed, so the upstream cluster withholds pending offsets itself.
 	if owner := m.Owner(id); owner.Transactional() || owner.Phase.IsUpstream() {
 		return nil
 	}
@@ -114,7 +59,8 @@ func (m *Machine) PendingOffsets(now time.Time, id string) map[group.Partition]i
 // HiddenTopics returns the topics in which a local group may have upstream offsets that the sidecars may not read. The
 // caller must not modify the result.
 func (m *Machine) HiddenTopics(now time.Time, id string) []string {
-	if e := m.entries[id]; e != nil && now.Sub(e.pending.checkedAt) < 2*ImportValidFor { // with a margin for the time since Route
+	// Route accepts a check for ImportValidFor. The rest is a margin for the time until the response is built.
+	if e := m.entries[id]; e != nil && now.Sub(e.pending.checkedAt) < 2*ImportValidFor {
 		return e.pending.hidden
 	}
 	return nil
@@ -123,53 +69,89 @@ func (m *Machine) HiddenTopics(now time.Time, id string) []string {
 // needsPendingCheck reports whether a fetch might miss an upstream offset: a transaction's outcome, or one in a topic
 // that the import could not see.
 func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRequest, record importRecord) bool {
-	var p pending
-	if e != nil {
-		if p = e.pending; m.isDenied(e) || m.now.Before(p.retryAt) && !m.fetchesHidden(&p, id, req) {
-			return false
-		}
+	if e == nil {
+		return m.fetchesUnchecked(&pending{}, id, req, record)
 	}
-	return p.offsets != nil && m.now.Sub(p.checkedAt) >= PendingRecheck || m.fetchesUnchecked(&p, id, req, record)
+
+	p := &e.pending
+	switch {
+	case m.isDenied(e):
+		return false
+	case m.now.Before(p.retryAt) && !m.fetchesHidden(p, id, req):
+		// The last check got no response, and an outage must not delay every fetch.
+		return false
+	case p.offsets != nil && m.now.Sub(p.checkedAt) >= PendingRecheck:
+		return true
+	}
+	return m.fetchesUnchecked(p, id, req, record)
 }
 
 // fetchesUnchecked reports whether a fetch names a topic that has to be checked upstream, and has not been.
 func (m *Machine) fetchesUnchecked(p *pending, id string, req *kmsg.OffsetFetchRequest, record importRecord) bool {
-	recent := m.now.Sub(time.UnixMilli(record.at)) <= PendingWindow // a transaction from before the import may still end
-	// A check makes an unused group count as used, so a lag monitor must not cause one.
-	current := record.isImported() || record.state == deleting && !m.isMirrored(id)
-	if !current || m.modeOf(id) == Off || !recent && !m.hasFreshClaim(id) && !m.state.Info(id).InUse {
+	if !m.mayMissOffsets(id, record) {
 		return false
 	}
-	isChecked := func(topic string) bool {
-		final, asked := p.checked[topic]
-		return final || asked && m.now.Sub(p.checkedAt) < ImportValidFor || m.isLocalTopic(topic)
-	}
+	needsCheck := func(topic string) bool { return !p.isChecked(topic, m.now) && !m.isLocalTopic(topic) }
+
 	topics, all := fetchedTopics(req, id)
-	if all && recent {
+	if all && m.isInPendingWindow(record) {
 		for o := range m.state.Offsets(id, m.cfg.Topics) {
-			if o.Imported && !isChecked(o.Topic) {
+			if o.Imported && needsCheck(o.Topic) {
 				return true
 			}
 		}
 	}
-	return slices.ContainsFunc(topics, func(t kmsg.OffsetFetchRequestGroupTopic) bool {
+
+	for _, t := range topics {
+		// Result.Checked lists an unknown topic by its id.
 		name := m.topicName(t.Topic, t.TopicID)
 		if name == "" && t.TopicID != [16]byte{} {
 			name = string(t.TopicID[:])
 		}
-		if name == "" || isChecked(name) {
+
+		if name != "" && needsCheck(name) && m.checkMayChange(id, name, t.Partitions, record) {
+			return true
+		}
+	}
+	return false
+}
+
+// isInPendingWindow reports whether a transaction from before a group's import may still end.
+func (m *Machine) isInPendingWindow(record importRecord) bool {
+	return m.now.Sub(time.UnixMilli(record.at)) <= PendingWindow
+}
+
+// mayMissOffsets reports whether a group's fetches are checked for offsets that its import has missed.
+func (m *Machine) mayMissOffsets(id string, record importRecord) bool {
+	// An unmirrored group stays in the state deleting, because its deletions are never sent.
+	deletesPrivately := record.state == deleting && !m.isMirrored(id)
+	reliesOnImport := record.isImported() || deletesPrivately
+	if !reliesOnImport || m.modeOf(id) == Off {
+		return false
+	}
+
+	// A check makes an unused group count as used, so a lag monitor must not cause one.
+	return m.isInPendingWindow(record) || m.hasFreshClaim(id) || m.state.Info(id).InUse
+}
+
+// checkMayChange reports whether a check could change the offset of any of a topic's given partitions. It never
+// changes a local commit.
+func (m *Machine) checkMayChange(id, topic string, partitions []int32, record importRecord) bool {
+	mayBePending := m.isInPendingWindow(record)
+
+	mayChange := false
+	for _, index := range partitions {
+		o, exists := m.state.Offset(id, group.Partition{Topic: topic, Index: index}, m.cfg.Topics)
+
+		// After the window, a check only looks for a topic that was hidden. One with a local offset is taken as seen.
+		if exists && !mayBePending {
 			return false
 		}
-		mayChange := false
-		for _, index := range t.Partitions {
-			o, committed := m.state.Offset(id, group.Partition{Topic: name, Index: index}, m.cfg.Topics)
-			if committed && !recent {
-				return false
-			}
-			mayChange = mayChange || !committed || o.Imported
+		if !exists || o.Imported {
+			mayChange = true
 		}
-		return mayChange
-	})
+	}
+	return mayChange
 }
 
 // fetchesHidden reports whether a fetch names a topic that was hidden at the last check. Such a fetch is never served
@@ -183,15 +165,18 @@ func (m *Machine) fetchesHidden(p *pending, id string, req *kmsg.OffsetFetchRequ
 
 // fetchedTopics returns the topics that a fetch names for a group, or reports that it asks for all.
 func fetchedTopics(req *kmsg.OffsetFetchRequest, id string) (topics []kmsg.OffsetFetchRequestGroupTopic, all bool) {
+	// Before version 8, a request names only one group.
 	if req.Version < 8 {
 		for _, t := range req.Topics {
 			topics = append(topics, kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions})
 		}
 		return topics, req.Topics == nil
 	}
+
 	for i := range req.Groups {
 		if g := &req.Groups[i]; g.Group == id {
-			topics, all = append(topics, g.Topics...), all || g.Topics == nil
+			topics = append(topics, g.Topics...)
+			all = all || g.Topics == nil
 		}
 	}
 	return topics, all
@@ -200,66 +185,99 @@ func fetchedTopics(req *kmsg.OffsetFetchRequest, id string) (topics []kmsg.Offse
 // routePendingCheck decides on a fetch for which needsPendingCheck is true.
 func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, record importRecord) Decision {
 	e := m.entryOf(r.Group)
-	p, until := &e.pending, m.waitUntil(r)
+	p := &e.pending
+	until := m.waitUntil(r)
 	m.advanceSoon(e)
-	if r.Wait.Ticket != 0 && p.sequence > r.Wait.Ticket && !m.fetchesUnchecked(p, e.id, req, record) {
+
+	// A check has ended while the fetch waited. It is enough, unless it was made for other topics.
+	if r.Wait.precedes(p.sequence) && !m.fetchesUnchecked(p, e.id, req, record) {
 		return Decision{Verdict: Serve}
 	}
+
+	// While the fetch waits for its turn, the checks of other groups show whether the upstream cluster responds.
 	respondedAt := p.checkedAt
-	if p.action == nil && m.rechecks >= maxUrgent { // it waits for other groups' checks
-		respondedAt = m.recheckedAt
+	if p.action == nil && m.pendingChecks.atLimit() {
+		respondedAt = m.pendingChecks.succeededAt
 	}
-	r.Wait.SilentSince = later(earlier(r.Wait.SilentSince, m.now), respondedAt)
-	if m.now.Sub(r.Wait.SilentSince) >= silentAfter && m.state.Info(r.Group).Exists && !m.fetchesHidden(p, e.id, req) {
-		p.retryAt = m.now.Add(PendingRetry)
+	waitingSince := earlier(r.Wait.SilentSince, m.now)
+	r.Wait.SilentSince = later(waitingSince, respondedAt)
+
+	// During an outage, an existing group continues from its local offsets.
+	isSilent := m.now.Sub(r.Wait.SilentSince) >= silentAfter
+	if isSilent && m.state.Info(r.Group).Exists && !m.fetchesHidden(p, e.id, req) {
+		p.pauseChecks(m.now)
 		return Decision{Verdict: Serve}
 	}
 	if !m.now.Before(until) {
 		return timeout(r.Body)
 	}
-	if p.action == nil && m.rechecks < maxUrgent {
-		committed, _ := m.state.GroupTopics(e.id)
-		p.action = m.start(e, &Action{
-			Kind:     ReadPending,
-			Topics:   slices.Concat(committed, p.hidden[:min(len(p.hidden), maxHiddenTopics)], group.TopicsOf(r.Body, m.cfg.Topics)),
-			TopicIDs: group.UnnamedTopics(r.Body, m.cfg.Topics),
-		})
-		m.rechecks++
+
+	if p.action == nil && !m.pendingChecks.atLimit() {
+		m.startPendingCheck(e, req)
 	}
 	m.ticket(r)
 	return Decision{Verdict: Wait, Until: earlier(until, m.now.Add(UrgentRetry))}
 }
 
-// finishReadPending replaces the local copies that a transaction has changed.
+// startPendingCheck starts a ReadPending. Its result replaces the last one, so it covers more than the fetched topics.
+func (m *Machine) startPendingCheck(e *entry, req *kmsg.OffsetFetchRequest) {
+	committed, _ := m.state.GroupTopics(e.id)
+	hidden := e.pending.hidden[:min(len(e.pending.hidden), maxHiddenTopics)]
+
+	a := m.start(e, &Action{
+		Kind:     ReadPending,
+		Topics:   slices.Concat(committed, hidden, group.TopicsOf(req, m.cfg.Topics)),
+		TopicIDs: group.UnnamedTopics(req, m.cfg.Topics),
+	})
+	e.pending.startCheck(a)
+	m.pendingChecks.noteStarted()
+}
+
+// finishReadPending applies the result of a check. If it cannot, the waiting fetch starts another.
 func (m *Machine) finishReadPending(e *entry, r *Result) {
-	e.pending.action = nil
+	e.pending.endCheck()
 	m.advanceSoon(e)
+
 	if api.IsDenied(r.Err) {
-		e.pending = pending{}
+		e.pending.reset()
 		m.deny(e, r.Err)
 		m.wake(e.id)
+		return
 	}
-	record, bases := m.importOf(e.id), m.state.Bases(e.id)
-	// In import mode a deletion stays pending, and only the base shows which offsets it covers.
-	wasDeleted := func(p group.Partition) bool {
-		_, known := bases[p]
-		return !record.isImported() && (known || len(bases) == 0 || m.isMirrored(e.id))
+	if r.Err != nil || m.Owner(e.id).Phase.IsUpstream() {
+		return
 	}
-	importOutcomes := func(ed group.Editor) {
-		var outcomes []group.Offset
-		for _, o := range r.Offsets {
-			local, ok := m.state.Offset(e.id, o.Partition, m.cfg.Topics)
-			if o.Offset >= 0 && (!ok && !wasDeleted(o.Partition) || ok && local.Imported && !sameOffset(local, o)) {
-				ed.Import(e.id, o)
-				outcomes = append(outcomes, o)
-			}
-		}
-		ed.RecordStored(e.id, outcomes)
-	}
-	if r.Err != nil || m.Owner(e.id).Phase.IsUpstream() || !m.edit(importOutcomes) {
-		return // the request tries again
+
+	if !m.edit(func(ed group.Editor) { m.importOutcomes(ed, e.id, r.Offsets) }) {
+		return
 	}
 	m.notePending(e, r)
-	e.pending.sequence, m.recheckedAt = m.nextSequence(), m.now
+	e.pending.completeCheck(m.nextSequence())
+	m.pendingChecks.noteSuccess(m.now)
 	m.wake(e.id)
+}
+
+// importOutcomes imports the offsets that the group lacks, and replaces the copies that a transaction has changed. It
+// undoes neither a local commit nor a local deletion.
+func (m *Machine) importOutcomes(ed group.Editor, id string, offsets []group.Offset) {
+	record := m.importOf(id)
+	bases := m.state.Bases(id)
+
+	// In import mode a deletion stays pending, and only the base shows which offsets it covers.
+	mayBeDeleted := func(p group.Partition) bool {
+		_, hasBase := bases[p]
+		return !record.isImported() && (hasBase || len(bases) == 0 || m.isMirrored(id))
+	}
+
+	var outcomes []group.Offset
+	for _, o := range offsets {
+		local, exists := m.state.Offset(id, o.Partition, m.cfg.Topics)
+		isMissing := !exists && !mayBeDeleted(o.Partition)
+		isOutdatedCopy := exists && local.Imported && !sameOffset(local, o)
+		if o.Offset >= 0 && (isMissing || isOutdatedCopy) {
+			ed.Import(id, o)
+			outcomes = append(outcomes, o)
+		}
+	}
+	ed.RecordStored(id, outcomes)
 }

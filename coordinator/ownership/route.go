@@ -34,9 +34,13 @@ type WaitState struct {
 // Begin starts the wait, unless it has begun.
 func (w *WaitState) Begin(now time.Time) {
 	if !w.Waited {
-		w.Waited, w.Since = true, now
+		w.Waited = true
+		w.Since = now
 	}
 }
+
+// precedes reports whether the request was already waiting at the given sequence number.
+func (w *WaitState) precedes(sequence uint64) bool { return w.Ticket != 0 && w.Ticket < sequence }
 
 // Verdict identifies who serves a request.
 type Verdict uint8

@@ -40,6 +40,13 @@ type scan struct {
 	periodicAt, rewriteAt time.Time
 }
 
+// noteImport exempts a group from the lapse record, which predates its import.
+func (s *scan) noteImport(id string) {
+	if s.lapse.holds {
+		s.reimported[id] = true
+	}
+}
+
 // noteRenewal records that the placeholder has joined a memberless group.
 func (s *scan) noteRenewal(id string, now time.Time) { s.renewedAt[id] = now }
 

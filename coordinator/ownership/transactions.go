@@ -216,7 +216,7 @@ func (m *Machine) hasCurrentCopies(e *entry, sequence uint64) bool {
 
 // mayCommit reports whether a transactional commit may be sent now.
 func (m *Machine) mayCommit(e *entry) bool {
-	return e.claim.isHeld() && !e.claim.hadGap && !e.isRunning(Join) && !e.isRunning(Leave)
+	return e.claim.hasKeptOthersOut() && !e.isRunning(Join) && !e.isRunning(Leave)
 }
 
 // Committed reports the outcome of a transactional commit with the verdict RelayOffsets. resp is nil if there was no
