@@ -1,208 +1,214 @@
 package ownership
 
 import (
+	"errors"
+	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// A group with the reason DirectMembers is adopted without an operator once all its members use the sidecars, or when
-// a consumer joins it and it is empty. An adoption stops all members until the last has revoked its partitions, so it
-// waits while one is known to be stalled, unless a join needs it.
-const (
-	// AdoptAfter is how long all members of a group must have come through the sidecars before it is adopted. It spans
-	// the gaps in a rolling update, and the restart of a direct consumer.
-	AdoptAfter = 15 * time.Second
-	// DirectMemberGrace is how long it may take until a member's next heartbeat shows that it uses a sidecar.
-	DirectMemberGrace = 5 * time.Second
+// An adoption polls the upstream group until its members have been evicted (Adopting). It then reads the group to check
+// that it is still empty, joins it, and reads it again for the final offsets (Claiming).
 
-	watchInterval     = 3 * time.Second // while a relayed group waits to be adopted
-	maxRelayedMembers = 1 << 14
-)
+// claimIfEmpty ends the phase Adopting if a description shows that the last upstream member has left.
+func (m *Machine) claimIfEmpty(e *entry, owner Owner, g *UpstreamGroup) {
+	// A placeholder from an earlier claim counts as a member until it expires.
+	if g.hasOwnPlaceholder() {
+		g.Members = append(g.Members, g.Holder)
+		g.MemberIDs = append(g.MemberIDs, "")
+	}
 
-// noteRelayedMember records that a member of a group with the reason DirectMembers uses a sidecar.
-func (m *Machine) noteRelayedMember(r *Request, owner Owner) {
-	member := api.MemberOf(r.Body)
-	if owner.Reason != DirectMembers || !owner.Phase.IsUpstream() || member == "" {
-		return
-	}
-	e := m.entryOf(r.Group)
-	if e.migration.relayed == nil {
-		e.migration.relayed = map[string]time.Time{}
-	}
-	e.migration.relayedAt = m.now
-	if len(e.migration.relayed) < maxRelayedMembers && len(member) <= maxImportedID {
-		e.migration.relayed[member] = m.now
-	}
-	if !r.Wait.Waited { // advancing wakes the request, which would come here again at once
-		m.advanceAt(e, later(e.migration.polledAt.Add(watchInterval), m.now))
+	isEmpty := m.reviewAdoption(e, owner, g)
+	if isEmpty {
+		m.setOwner(e, Owner{Claiming, owner.Reason})
 	}
 }
 
-// RelayedMembers returns the ids of the members that have come through a sidecar since the activation began. It only
-// knows those of a group with the reason DirectMembers. isInherited means that an earlier activation may have relayed
-// others.
-func (m *Machine) RelayedMembers(id string) (members []string, isInherited bool) {
-	e := m.entries[id]
-	if e == nil {
-		return nil, true
-	}
-	return slices.Collect(maps.Keys(e.migration.relayed)), e.migration.upstreamAt.IsZero()
-}
+// reviewAdoption cancels an adoption that cannot succeed, and an automatic one that a direct consumer would hold up. It
+// reports whether the adoption can take its next step, because the upstream members have left.
+func (m *Machine) reviewAdoption(e *entry, owner Owner, g *UpstreamGroup) bool {
+	e.migration.noteUpstreamMembers(g)
 
-// awaitsAdoption reports whether the upstream group is polled for an adoption that is under way or may start by itself.
-func (o Owner) awaitsAdoption() bool {
-	return o.Phase == Adopting || o == Owner{Upstream, DirectMembers}
-}
-
-// postponeAdoption is called when the sidecars are denied access to a group that they would adopt automatically.
-func (m *Machine) postponeAdoption(e *entry, err error) {
-	if !e.migration.logged {
-		m.log(slog.LevelWarn, "upstream denies access to the group, adoption postponed", e.id,
-			"err", err, "hint", HintFor(err))
-	}
-	e.migration.allRelayed, e.migration.logged = period{}, true
-}
-
-// mayAdopt reports whether a group with the reason DirectMembers is a candidate for automatic adoption.
-func (m *Machine) mayAdopt(e *entry) bool {
-	if m.lifecycle != running || m.Mode(e.id) != MirrorOffsets {
+	if g.Type == api.ShareGroup || g.Type == api.StreamsGroup {
+		m.adoptionFailed(e, errors.New(g.conflict()))
 		return false
 	}
-	return e.migration.failure == nil || m.dueOrRevisit(e, e.migration.failedAt.Add(DeniedFor))
-}
-
-// mayAdoptEmpty reports whether a join may adopt the group if it is empty. Waiting AdoptAfter keeps a crashing direct
-// consumer from moving the group back and forth.
-func (m *Machine) mayAdoptEmpty(e *entry, owner Owner) bool {
-	quietSince := later(later(e.migration.relayedAt, e.migration.upstreamAt), m.startedAt)
-	return owner.Reason == DirectMembers && m.now.Sub(quietSince) >= AdoptAfter && m.mayAdopt(e)
-}
-
-// routeRelayedJoin has the group described before a join is relayed, if that could adopt it.
-func (m *Machine) routeRelayedJoin(r *Request, owner Owner) Decision {
-	if e := m.entryOf(r.Group); m.mayAdoptEmpty(e, owner) && e.demand.readEnd < m.ticket(r) {
-		r.Wait.Begin(m.now)
-		if until := r.Wait.Since.Add(silentAfter); m.now.Before(until) {
-			e.demand.intent = intentOf(r.Body)
-			return m.await(e, r, until)
-		}
+	if len(g.Members) == 0 {
+		return true
 	}
-	return Decision{Verdict: Relay}
-}
 
-// adoptIfEmpty handles that description. The adoption replaces the local offsets, which predate the handover.
-func (m *Machine) adoptIfEmpty(e *entry, g *UpstreamGroup) {
-	e.demand.intent, e.demand.readEnd = noIntent, m.nextSequence()
-	if len(g.Members) == 0 && g.Holder == "" && !g.ExcludesClassic() && m.setOwner(e, Owner{Claiming, DirectMembers}) {
-		m.log(slog.LevelInfo, "group has no members upstream, adopting it", e.id)
-	}
-}
-
-// rejectUntilAdopted returns a retriable error for a KIP-848 join that only the sidecars could serve.
-func (m *Machine) rejectUntilAdopted(id string, owner Owner) Decision {
-	if owner == (Owner{Upstream, ConsumerProtocol}) { // the Read did not show that, and its members are classic ones
-		owner.Reason = DirectMembers
-		m.setOwner(m.entryOf(id), owner)
-	}
-	p := group.Problem{
-		Cause: "the upstream cluster owns the group, and does not support group.protocol=consumer",
-		Hint:  "run 'offset-sidecar adopt --execute " + phrase.ShellQuote(id) + "', or set group.protocol=classic",
-	}
 	if owner.Reason == DirectMembers {
-		p.Hint = "stop the consumers that connect directly; the sidecars then adopt the group"
-		m.entryOf(id).migration.neededAt = m.now
-	}
-	return Decision{Verdict: Reject, Code: kerr.CoordinatorNotAvailable.Code, Reason: group.RejectOther, Problem: p}
-}
-
-// watchMembers starts an automatic adoption once all members have come through the sidecars for AdoptAfter.
-func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
-	e.migration.logged = false
-	if !m.allMembersRelayed(e, g) || !g.Stable || g.Holder != "" {
-		e.migration.allRelayed.end()
-		e.migration.stalled = ""
-		return
-	}
-
-	e.migration.allRelayed.begin(m.now)
-	m.noteStalledMembers(e, g)
-	if e.migration.allRelayed.length(m.now) < AdoptAfter || e.migration.hasSilentMember() || e.migration.stalled != "" {
-		return
-	}
-
-	if m.setOwner(e, Owner{Adopting, DirectMembers}) {
-		m.log(slog.LevelInfo, "all members connect through sidecars, adopting the group", e.id)
-	}
-}
-
-// noteStalledMembers records the stalled members that an automatic adoption waits for.
-func (m *Machine) noteStalledMembers(e *entry, g *UpstreamGroup) {
-	joinNeedsAdoption := m.now.Sub(e.migration.neededAt) < AdoptAfter
-	if joinNeedsAdoption || m.cfg.StalledMembers == nil {
-		e.migration.stalled = ""
-		return
-	}
-
-	var names []string
-	stalled := m.cfg.StalledMembers(e.id)
-	for i, member := range g.MemberIDs {
-		if slices.Contains(stalled, member) {
-			names = append(names, g.Members[i])
+		e.migration.watch.noteMembers(g, m.now)
+		if e.migration.watch.hasDirectMember(m.now) {
+			m.log(slog.LevelInfo, "a member has not come through a sidecar, adoption postponed", e.id,
+				"members", e.migration.awaited,
+				"hint", "it connects directly, or has died and its session has not expired yet")
+			m.cancelAdoption(e)
+			return false
 		}
 	}
 
-	wasWaiting := e.migration.stalled != ""
-	e.migration.stalled = phrase.ShortList(names, ", ")
-	if len(names) > 0 && !wasWaiting {
-		m.log(slog.LevelWarn, "members are stalled, adoption postponed", e.id, "members", e.migration.stalled,
-			"hint", "run 'offset-sidecar groups explain GROUP'")
-	}
-}
-
-// hasSilentMember reports whether some member has sent nothing since DirectMemberGrace before the adoption became due.
-// That member may be dead, and adopting would leave all partitions unread until its session expires. A member that dies
-// after that point is not detected.
-func (mv *migration) hasSilentMember() bool {
-	since := mv.allRelayed.since.Add(AdoptAfter - DirectMemberGrace)
-	for _, heardAt := range mv.relayed {
-		if heardAt.Before(since) {
-			return true
-		}
-	}
+	// While members are in the group, earlier rejections do not count toward failing the adoption.
+	e.obstacle.clear(m.now)
 	return false
 }
 
-// allMembersRelayed reports whether every member of a group is known to use a sidecar.
-func (m *Machine) allMembersRelayed(e *entry, g *UpstreamGroup) bool {
-	mv, current := &e.migration, map[string]bool{}
-	for _, id := range g.MemberIDs {
-		if _, isRelayed := mv.relayed[id]; isRelayed {
-			current[id] = true
+// cancelAdoption leaves the group to the upstream cluster, after removing the placeholder if it may have joined.
+func (m *Machine) cancelAdoption(e *entry) {
+	next := Owner{Upstream, m.Owner(e.id).Reason}
+	if e.claim.mayBeInGroup() {
+		next.Phase = Vacating
+	}
+	m.setOwner(e, next)
+}
+
+// adoptionFailed is like cancelAdoption, and reports the failure.
+func (m *Machine) adoptionFailed(e *entry, err error) {
+	if errors.Is(err, kerr.GroupAuthorizationFailed) {
+		err = fmt.Errorf("the sidecars need the Read and Describe ACLs on the group: %w", err)
+	}
+	m.log(slog.LevelError, "adoption failed, the group stays upstream", e.id, "err", err)
+
+	// A Leave would be denied too, and the group's requests would wait for it.
+	if api.IsDenied(err) {
+		e.claim.abandonLeftover()
+	}
+	m.cancelAdoption(e)
+	e.migration.noteFailure(err, m.now)
+}
+
+// nextClaiming is next for a group in the phase Claiming. Once the placeholder is in it, no one else gets
+// partitions, so the offsets that are read then are final.
+func (m *Machine) nextClaiming(e *entry) *Action {
+	m.warnIfSlow(e)
+	if !m.acquirePollSlot(e, pollInterval) {
+		return nil
+	}
+
+	switch {
+	case e.claim.isHeld():
+		return &Action{Kind: Read, Claim: e.claim.member, WithConfig: true}
+	case e.sync.phase == known:
+		// The first Read has found the group empty.
+		return m.joinAction(e)
+	}
+	return &Action{Kind: Read}
+}
+
+// finishAdoptionRead handles either of the Reads in the phase Claiming.
+func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
+	// The adoption may have been cancelled meanwhile.
+	owner := m.Owner(e.id)
+	if owner.Phase != Claiming {
+		return
+	}
+
+	delete(m.failing, e)
+	m.noteClaim(e, &r.Group)
+
+	isEmpty := m.reviewAdoption(e, owner, &r.Group)
+	if !isEmpty {
+		e.migration.notePoll(m.now)
+		return
+	}
+
+	// The offsets are final only if the claim was held throughout. Only a Read that began under it has WithConfig.
+	if !a.WithConfig || !e.claim.isHeld() {
+		e.sync.becomeKnown()
+		return
+	}
+	m.completeAdoption(e, owner, a, r)
+}
+
+// completeAdoption stores the result of the final Read, and makes the group local.
+func (m *Machine) completeAdoption(e *entry, owner Owner, a *Action, r *Result) {
+	next := Owner{Phase: Local}
+	if owner.Reason == Transactions {
+		next.Reason = Transactions
+	}
+
+	// The owner comes last, so that a failover cannot leave a local group with only some of its offsets.
+	var configErr error
+	stored := m.editOrRetry(e, func(ed group.Editor) {
+		configErr = m.adoptConfig(ed, e.id, r.Config)
+		m.replaceOffsets(ed, e.id, a.cluster, r.Offsets)
+		putOwner(ed, e.id, next)
+	})
+	if !stored {
+		return
+	}
+
+	m.enterPhase(e, next)
+	e.migration.completeAdoption(m.now)
+	e.retry.reset()
+	e.obstacle.reset()
+
+	// The group is imported, claimed and equal on both sides, and its members are about to rejoin.
+	e.demand.noteImport(m.now)
+	e.claim.closeGap()
+	e.claim.expectMembers(m.now)
+	e.sync.noteAdopted(m.now)
+	e.usage.touch(m.now)
+
+	if err := errors.Join(r.ConfigErr, configErr); err != nil {
+		hint := "set the missing consumer.* entries again through a sidecar"
+		if api.IsDenied(err) {
+			hint += "; reading them needs DESCRIBE_CONFIGS on the group"
+		}
+		m.warnOfConfig(e, "cannot copy the group's configuration from the upstream cluster", err, hint)
+	}
+	m.notePending(e, r)
+	m.log(slog.LevelInfo, "group migrated to the sidecars", e.id, "offsets", len(r.Offsets))
+}
+
+// replaceOffsets replaces an adopted group's local offsets, which predate the handover, with its upstream offsets.
+func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []group.Offset) {
+	for _, o := range slices.Collect(m.state.Offsets(id, m.cfg.Topics)) {
+		ed.DeleteOffset(id, o.Partition)
+	}
+
+	var found int32
+	for _, o := range offsets {
+		if o.Offset < 0 {
+			continue
+		}
+		stored := ed.Import(id, o)
+		if stored {
+			found++
 		}
 	}
 
-	// The description may be older than a member's join, after which it sends nothing for a while.
-	maps.DeleteFunc(mv.relayed, func(id string, heardAt time.Time) bool {
-		return !current[id] && m.now.Sub(heardAt) >= DirectMemberGrace
-	})
-
-	all := len(current) == len(g.Members)
-	if all {
-		mv.someDirect.end()
-	} else {
-		mv.someDirect.begin(m.now)
-	}
-	return all
+	ed.DeleteBases(id)
+	ed.RecordStored(id, offsets)
+	m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), found: found, cluster: []byte(cluster)})
 }
 
-// hasDirectMember reports whether some member has had time to come through a sidecar, and has not.
-func (m *Machine) hasDirectMember(e *entry, g *UpstreamGroup) bool {
-	return !m.allMembersRelayed(e, g) && e.migration.someDirect.length(m.now) >= DirectMemberGrace
+// adoptConfig applies a group's upstream configuration. It returns the errors of the entries that it had to skip.
+func (m *Machine) adoptConfig(ed group.Editor, id string, config map[string]*string) error {
+	values, err := m.state.MergeConfig(id, config, false)
+	if err == nil {
+		ed.Configure(id, values)
+		return nil
+	}
+
+	// One value that is out of range must not cost the others, so they are tried one at a time.
+	var skipped []error
+	accepted := map[string]*string{}
+	for _, name := range group.ConfigOrder(config) {
+		accepted[name] = config[name]
+		if _, err := m.state.MergeConfig(id, accepted, false); err != nil {
+			delete(accepted, name)
+			skipped = append(skipped, err)
+		}
+	}
+
+	values, err = m.state.MergeConfig(id, accepted, false)
+	if err == nil {
+		ed.Configure(id, values)
+	}
+	return errors.Join(skipped...)
 }

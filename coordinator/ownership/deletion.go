@@ -154,3 +154,18 @@ func (m *Machine) abandonDeletion(e *entry) bool {
 	}
 	return ended
 }
+
+// forgetGroup deletes what is left of a group that was deleted upstream. It reports false if the disk is full.
+func (m *Machine) forgetGroup(id string) bool {
+	if e := m.entries[id]; e != nil {
+		// A Read in flight may still return the group's offsets.
+		e.claim.discardReadsBefore(m.nextSequence())
+		e.migration.clearFailure()
+	}
+
+	return m.edit(func(ed group.Editor) {
+		ed.DeleteGroup(id)
+		m.forgetImport(ed, id)
+		putOwner(ed, id, Owner{Phase: Local})
+	})
+}

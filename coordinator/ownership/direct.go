@@ -44,7 +44,7 @@ func (o Offer) equal(other Offer) bool {
 // offer returns what a group's placeholder should have joined with. A claim stays open while anyone is waiting.
 func (m *Machine) offer(e *entry) Offer {
 	o := Offer{Topics: m.subscription(e)}
-	if m.whyExclusive(e.id) != "" && len(e.claim.waiting) == 0 {
+	if m.whyExclusive(e.id) != "" && !e.claim.hasWaitingConsumers() {
 		return o
 	}
 	for _, topic := range o.Topics {
@@ -98,17 +98,23 @@ func (m *Machine) whyNoHandover(e *entry) string {
 	return m.whyExclusive(e.id)
 }
 
+// heartbeatIntervalOf returns the pause between a placeholder's heartbeats. It is shorter for an open claim, whose
+// heartbeat is what notices a direct consumer.
 func (m *Machine) heartbeatIntervalOf(e *entry) time.Duration {
 	if !e.claim.offer.IsOpen() {
 		return heartbeatInterval
 	}
-	return min(max(minHeartbeatInterval, time.Duration(m.claims.inPhase[held])*heartbeatPerClaim), heartbeatInterval)
+
+	forAllClaims := time.Duration(m.claims.inPhase[held]) * heartbeatPerClaim
+	return min(max(minHeartbeatInterval, forAllClaims), heartbeatInterval)
 }
 
 // noteRebalance handles a heartbeat that shows that someone has joined or left. The claim remains valid.
 func (m *Machine) noteRebalance(e *entry, a *Action) {
 	m.finishCheck(e, a)
-	e.claim.rebalancing = true
+	e.claim.noteRebalance()
+
+	// A Read shows who it was. During a handover that makes no difference.
 	if m.Owner(e.id).Phase == Local {
 		m.invalidate(e)
 	}
@@ -117,14 +123,14 @@ func (m *Machine) noteRebalance(e *entry, a *Action) {
 // wantsHandover reports whether direct consumers wait for a Local group, and only late members could prevent its
 // handover.
 func (m *Machine) wantsHandover(e *entry) bool {
-	isAwaited := len(e.claim.waiting) > 0 && e.claim.isHeld()
+	isAwaited := e.claim.hasWaitingConsumers() && e.claim.isHeld()
 	return isAwaited && m.lifecycle == running && m.whyNoHandover(e) == ""
 }
 
 // handOverIfAwaited starts the handover of a Local group that direct consumers have joined. It returns the new owner.
 func (m *Machine) handOverIfAwaited(e *entry) Owner {
-	if len(e.claim.waiting) == 0 {
-		e.migration.postponed.attempts = 0
+	if !e.claim.hasWaitingConsumers() {
+		e.migration.postponed.resetAttempts()
 	}
 
 	switch {
@@ -144,12 +150,12 @@ func (m *Machine) startHandover(e *entry) {
 		next.Reason = TransactionsAndMembers
 	}
 
-	e.migration.postponed.asking.end()
+	e.migration.postponed.stopAsking()
 	if !m.setOwner(e, next) {
 		return
 	}
 
-	e.migration.failure = nil
+	e.migration.clearFailure()
 	m.log(slog.LevelInfo, "direct consumers have joined the group, handing it over", e.id,
 		"members", phrase.ShortList(e.claim.waiting, ", "),
 		"hint", "the sidecars adopt the group again once all its members connect through them")

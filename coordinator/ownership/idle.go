@@ -76,7 +76,7 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 		ed.DeleteBases(e.id) // they equal the local offsets
 		// In other modes, only that record makes its next reset or deletion reach the upstream cluster.
 		if m.lifecycle != releasing && m.Owner(e.id) == (Owner{Local, Transactions}) && m.Mode(e.id) >= MirrorOffsets {
-			putOwner(ed, e.id, Owner{})
+			putOwner(ed, e.id, Owner{Phase: Local})
 		}
 	}) {
 		return

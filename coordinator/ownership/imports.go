@@ -175,7 +175,7 @@ func (m *Machine) forgetImport(ed group.Editor, id string) {
 	ed.Put(group.DenialRecord, id, nil)
 	ed.DeleteBases(id)
 	if StoredOwner(m.state, id).Phase == Local {
-		putOwner(ed, id, Owner{})
+		putOwner(ed, id, Owner{Phase: Local})
 	}
 }
 

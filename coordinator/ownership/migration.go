@@ -1,18 +1,15 @@
 package ownership
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -30,77 +27,41 @@ const (
 // withoutPause is the interval for a Describe that is not part of a poll.
 const withoutPause time.Duration = 0
 
-// migration is the state of a group's migration that is not replicated.
-type migration struct {
-	since    time.Time // when the current phase began, this activation first saw it, or an adoption's outage ended
-	evicted  period    // a handover's last member has left
-	polledAt time.Time
-	awaited  string // the members that it waits for
-	mixed    bool   // the upstream KIP-848 group has classic members
-	logged   bool   // a warning about the delay has been logged
-
-	postponed postponement // postponed.go
-
-	failure   error // why the last migration was cancelled
-	failedAt  time.Time
-	adoptedAt time.Time
-	// configWarning is why the last migration did not copy all of the group's configuration, and how to fix that.
-	configWarning  string
-	configWarnedAt time.Time
-
-	// For a group with the reason DirectMembers.
-	upstreamAt time.Time            // when this activation left it to the upstream cluster
-	relayed    map[string]time.Time // by member id: when it last came through the sidecars
-	relayedAt  time.Time            // the latest of those
-	allRelayed period               // all members have
-	someDirect period               // some member has not
-	stalled    string               // the stalled members that the adoption waits for
-	neededAt   time.Time            // when a join was last rejected until the group is adopted
-}
-
-// keepUntil returns until when the state of a migration that has ended is still reported, or delays an adoption.
-func (s *migration) keepUntil() time.Time {
-	until := later(s.failedAt, s.configWarnedAt).Add(DeniedFor)
-	until = later(until, s.relayedAt.Add(ClaimSession))
-	return later(until, s.upstreamAt.Add(AdoptAfter))
-}
-
 // setOwner records the next phase of a migration. It reports false if the disk is full.
 func (m *Machine) setOwner(e *entry, owner Owner) bool {
-	if !m.editOrRetry(e, func(ed group.Editor) {
+	stored := m.editOrRetry(e, func(ed group.Editor) {
 		putOwner(ed, e.id, owner)
 		if owner.Phase.IsUpstream() {
 			ed.DeleteBases(e.id)
 		}
-	}) {
-		return false
+	})
+	if stored {
+		m.enterPhase(e, owner)
 	}
-	m.enterPhase(e, owner)
-	return true
+	return stored
 }
 
+// enterPhase brings an entry in line with its new owner record, and has the group's waiting requests routed again.
 func (m *Machine) enterPhase(e *entry, owner Owner) {
-	mv := &e.migration
-	mv.since, mv.polledAt, mv.awaited, mv.logged, mv.allRelayed = m.now, time.Time{}, "", false, period{}
-	mv.postponed.late = nil
-	mv.stalled = ""
-	if owner.Phase != Writing {
-		mv.evicted.end()
-	}
+	e.migration.enterPhase(owner, m.now)
+
+	// While local members are being evicted, their commits are mirrored as before.
 	if owner.Phase != Returning {
 		m.invalidate(e)
 	}
+
+	// The local offsets no longer count, and neither does whatever kept them from being imported or mirrored.
 	if owner.Phase.IsUpstream() {
 		m.skipChanges(e)
-		e.obstacle, e.retry, e.pending, e.claim.retryAt = obstacle{}, retry{}, pending{}, time.Time{}
+		e.obstacle.reset()
+		e.retry.reset()
+		e.pending.reset()
+		e.claim.endJoinBackoff()
 	}
 	if owner.Phase == Upstream {
-		m.unclaim(e)
-		e.claim.waiting = nil
+		e.claim.yieldToUpstream(&m.claims, m.now)
 	}
-	if owner == (Owner{Upstream, DirectMembers}) {
-		mv.upstreamAt = m.now
-	}
+
 	m.wake(e.id)
 	m.advanceAt(e, m.now)
 }
@@ -109,31 +70,65 @@ func (m *Machine) enterPhase(e *entry, owner Owner) {
 // AwaitRecheck first, or it may refuse a group because of an ACL that has since been granted.
 func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error) {
 	m.now = now
-	phase, e := m.Owner(id).Phase, m.entries[id]
+	phase := m.Owner(id).Phase
+
+	if err := m.whyNoMigration(id, phase); err != nil {
+		return 0, err
+	}
+	if toSidecars {
+		return planAdoption(phase)
+	}
+	return m.planHandover(id, phase)
+}
+
+// whyNoMigration returns what keeps a group from migrating in either direction, or nil.
+func (m *Machine) whyNoMigration(id string, phase Phase) error {
+	e := m.entries[id]
 	switch {
 	case m.Mode(id) == Off:
-		return 0, errors.New("mirroring is disabled for the group (--upstream-offsets off)")
+		return errors.New("mirroring is disabled for the group (--upstream-offsets off)")
 	case m.isReserved(id):
-		return 0, errReservedGroup
-	case phase == Local && m.isDenied(e):
-		return 0, errCannotRead(e)
-	case phase == Local && e != nil && e.obstacle.kind == otherSidecars && now.Sub(e.obstacle.last) < ClaimSession:
-		return 0, errors.New("the group is claimed by other sidecars: " + strings.Join(e.obstacle.group.Members, ", "))
-	case toSidecars && phase == Vacating:
+		return errReservedGroup
+	case phase != Local, e == nil:
+		return nil
+	case m.isDenied(e):
+		return errCannotRead(e)
+	case e.obstacle.kind == otherSidecars && m.now.Sub(e.obstacle.last) < ClaimSession:
+		return errors.New("the group is claimed by other sidecars: " + strings.Join(e.obstacle.group.Members, ", "))
+	}
+	return nil
+}
+
+// planAdoption starts or continues an adoption, or cancels a handover.
+func planAdoption(phase Phase) (Phase, error) {
+	switch phase {
+	case Local, Returning, Writing:
+		return Local, nil
+	case Vacating:
 		return 0, errors.New("the group is in the last step of a handover or of a cancelled adoption; " +
 			"adopt it once that has finished")
-	case toSidecars && phase == Upstream:
+	case Upstream:
 		return Adopting, nil
-	case toSidecars && !phase.IsUpstream():
-		return Local, nil
-	case toSidecars:
-	case phase == Local && m.state.Info(id).Controlled:
-		return 0, errors.New("the group is paused or following a seek; resume it, or wait a minute for the seek")
-	case phase == Local && m.isUsed(id):
+	}
+	return phase, nil
+}
+
+// planHandover starts or continues a handover, or cancels an adoption.
+func (m *Machine) planHandover(id string, phase Phase) (Phase, error) {
+	switch phase {
+	case Local:
+		if m.state.Info(id).Controlled {
+			return 0, errors.New("the group is paused or following a seek; resume it, or wait a minute for the seek")
+		}
+		if !m.isUsed(id) {
+			// There are no members to evict, and no offsets to write.
+			return Upstream, nil
+		}
 		return Returning, nil
-	case phase == Local, phase == Adopting:
+	case Adopting:
 		return Upstream, nil
-	case phase == Claiming:
+	case Claiming:
+		// The placeholder may have joined, and must leave first.
 		return Vacating, nil
 	}
 	return phase, nil
@@ -151,20 +146,17 @@ func errCannotRead(e *entry) error {
 func (m *Machine) Migrate(now time.Time, id string, to Phase, client string) error {
 	m.now = now
 	from := m.Owner(id)
-	next := Owner{to, from.Reason}
-	if from.Transactional() {
-		next.Reason = Transactions
-	} else if from.Reason == DirectMembers || to == Local && from.Reason != Transactions {
-		next.Reason = Requested // which also ends automatic adoption
-	}
+	next := Owner{to, reasonAfterRequest(from, to)}
 	if next == from {
 		return nil
 	}
+
 	e := m.entryOf(id)
 	if !m.setOwner(e, next) {
 		return errDiskFull
 	}
-	e.migration.failure, e.migration.configWarning = nil, ""
+	e.migration.clearOutcome()
+
 	if to != from.Phase {
 		m.log(slog.LevelInfo, "group migration started", id,
 			"from", from.Phase.String(), "to", to.String(), "client", client)
@@ -172,13 +164,31 @@ func (m *Machine) Migrate(now time.Time, id string, to Phase, client string) err
 	return nil
 }
 
+// reasonAfterRequest returns the reason of a group that an operator moves to a phase. The request ends any automatic
+// migration, but does not change where a transactional group keeps its offsets.
+func reasonAfterRequest(from Owner, to Phase) Reason {
+	switch {
+	case from.Transactional(), from.Reason == Transactions:
+		return Transactions
+	case from.Reason == DirectMembers, to == Local:
+		return Requested
+	}
+	return from.Reason
+}
+
 // Failure returns why the group's last migration was cancelled, or nil if it was not or that was long ago.
 func (m *Machine) Failure(now time.Time, id string) error {
 	e := m.entries[id]
-	if e == nil || now.Sub(e.migration.failedAt) >= failureShownFor && !isTopicDenied(e.migration.failure) {
+	if e == nil {
 		return nil
 	}
-	return e.migration.failure
+
+	// A missing topic ACL is shown for longer, because another attempt would fail too.
+	isRecent := now.Sub(e.migration.failedAt) < failureShownFor
+	if isRecent || isTopicDenied(e.migration.failure) {
+		return e.migration.failure
+	}
+	return nil
 }
 
 // ConfigWarning returns why a recent migration did not copy all of the group's configuration, or "".
@@ -192,7 +202,7 @@ func (m *Machine) ConfigWarning(now time.Time, id string) string {
 // warnOfConfig logs that a migration did not copy all of the group's configuration, and sets its ConfigWarning.
 func (m *Machine) warnOfConfig(e *entry, message string, err error, hint string) {
 	m.log(slog.LevelWarn, message, e.id, "err", err, "hint", hint)
-	e.migration.configWarning, e.migration.configWarnedAt = fmt.Sprintf("%s (%v); %s", message, err, hint), m.now
+	e.migration.noteConfigWarning(fmt.Sprintf("%s (%v); %s", message, err, hint), m.now)
 }
 
 // WasJustAdopted reports whether a group was adopted so recently that its members may still be rejoining.
@@ -223,11 +233,13 @@ func (m *Machine) Awaited(now time.Time, id string) string {
 // HandoverTimeout. It is also true if the Machine is waiting for Start and was activated at least hungAfter ago.
 func (m *Machine) isUpstreamHung(e *entry) bool {
 	switch {
-	case m.lifecycle.awaitsStart(): // a migration's actions wait until the upstream cluster has responded once
+	case m.lifecycle.awaitsStart():
+		// A migration's actions wait until the upstream cluster has responded once.
 		return m.now.Sub(m.startedAt) >= hungAfter
 	case m.failing[e] && m.failedRecently(e):
 		return m.now.Sub(e.retry.since) >= hungAfter
-	case e.isRunning(Join) && !e.claim.isHeld(): // the brokers' initial rebalance delay may be above the default
+	case e.isRunning(Join) && !e.claim.isHeld():
+		// The brokers' initial rebalance delay may be above the default.
 		return m.now.Sub(e.action.waitingSince) >= HandoverTimeout
 	}
 	return e.action != nil && m.now.Sub(e.action.waitingSince) >= hungAfter
@@ -250,10 +262,15 @@ func (m *Machine) evictsLater(r *Request, phase Phase) bool {
 // warnIfSlow logs, once, the members that have held up a migration for long.
 func (m *Machine) warnIfSlow(e *entry) {
 	awaited := m.Awaited(m.now, e.id)
-	if awaited == "" || awaited == AwaitsUpstream || e.migration.logged || !m.dueOrRevisit(e, e.migration.since.Add(slowMigration)) {
+	awaitsMembers := awaited != "" && awaited != AwaitsUpstream
+	if !awaitsMembers || e.migration.warned {
 		return
 	}
-	e.migration.logged = true
+	if !m.dueOrRevisit(e, e.migration.since.Add(slowMigration)) {
+		return
+	}
+
+	e.migration.markWarned()
 	if m.Owner(e.id).Phase == Returning {
 		m.log(slog.LevelWarn, "handover is waiting for members to give up their partitions", e.id, "members", awaited,
 			"hint", "members do that when they poll; stop any that are stuck, or, if no direct consumer is waiting, "+
@@ -265,320 +282,85 @@ func (m *Machine) warnIfSlow(e *entry) {
 			"a member that is gone counts until its session expires")
 }
 
-// advanceHandover moves a group in the phase Returning or Writing on, or back. It returns the new owner.
-func (m *Machine) advanceHandover(e *entry, owner Owner) Owner {
-	switch {
-	case m.lifecycle == releasing:
-	case m.isDenied(e):
-		m.cancelHandover(e, errCannotRead(e))
-	case owner.IsAutomaticHandover() && m.state.Info(e.id).ConsumerProtocol:
-		m.postponeIfLate(e)
-	case owner.Phase == Returning && m.state.Info(e.id).Members > 0:
-		m.warnIfSlow(e)
-		m.revisitAt(e, m.now.Add(slowMigration)) // keeps the entry
-	case owner.Phase == Returning:
-		m.setOwner(e, Owner{Writing, owner.Reason})
-	}
-	return m.Owner(e.id)
-}
-
-// checkHandoverTimeout cancels a handover if the upstream cluster still holds it up HandoverTimeout after its last
-// member left. It does not wait for the action in flight.
-func (m *Machine) checkHandoverTimeout(e *entry) {
-	phase := m.Owner(e.id).Phase
-	if evicted := phase == Writing || phase == Returning && m.state.Info(e.id).Members == 0; !evicted {
-		return
-	}
-	e.migration.evicted.begin(m.now)
-	if m.lifecycle == releasing || !m.dueOrRevisit(e, e.migration.evicted.since.Add(HandoverTimeout)) {
-		return
-	}
-	why := "no response"
-	if m.lifecycle == suspended {
-		why = "a newer sidecar cluster has replaced this one"
-	}
-	if e.retry.err != nil {
-		why = cmp.Or(e.obstacle.trouble, e.retry.err.Error())
-	} else if !m.isUpstreamHung(e) {
-		m.revisitAt(e, m.now.Add(UrgentRetry))
-		return
-	}
-	m.cancelHandover(e, fmt.Errorf("the handover was cancelled because the upstream cluster did not accept the "+
-		"offsets within %v: %s", HandoverTimeout, why))
-}
-
-// keepLocal ends a handover. It reports false if the disk is full.
-func (m *Machine) keepLocal(e *entry) bool {
-	next := Owner{}
-	if m.Owner(e.id).Transactional() {
-		next.Reason = Transactions
-	}
-	return m.setOwner(e, next)
-}
-
-func (m *Machine) cancelHandover(e *entry, why error) {
-	if m.keepLocal(e) {
-		e.migration.failure, e.migration.failedAt = why, m.now
-		m.log(slog.LevelError, "handover failed, the group stays in the sidecars", e.id, "err", why)
-	}
-}
-
-// nextWriting is next for a group in the phase Writing whose offsets are all upstream.
-func (m *Machine) nextWriting(e *entry) *Action {
-	if m.state.Info(e.id).Exists && !e.claim.isHeld() { // otherwise others could have committed in between
-		m.revisitAt(e, m.now.Add(UrgentRetry))
-		return nil
-	}
-	config := map[string]*string{}
-	for _, entry := range m.state.Config(e.id) {
-		if entry.Overridden {
-			config[entry.Name] = &entry.Value
-		}
-	}
-	if m.state.Lookup(group.ConfigRecord, e.id) != nil {
-		return &Action{Kind: WriteConfig, Config: config}
-	}
-	m.startVacating(e)
-	return nil
-}
-
-func (m *Machine) finishWriteConfig(e *entry, rejected error) {
-	if m.Owner(e.id).Phase != Writing {
-		return
-	}
-	if rejected != nil {
-		m.warnOfConfig(e, "cannot copy the group's configuration to the upstream cluster", rejected,
-			"set the missing consumer.* entries with kafka-configs.sh; "+
-				"copying them needs ALTER_CONFIGS on the group, and values that the brokers allow")
-	}
-	// Keep the settings if the copy has failed for another reason, so that an adoption restores them.
-	if rejected == nil || errors.Is(rejected, kerr.InvalidConfig) {
-		m.edit(func(ed group.Editor) { ed.Put(group.ConfigRecord, e.id, nil) })
-	}
-	m.startVacating(e)
-}
-
-func (m *Machine) startVacating(e *entry) {
-	next := Owner{Vacating, m.Owner(e.id).Reason}
-	switch next.Reason {
-	case Transactions: // they do not force a handover, so an operator asked for it
-		next.Reason = Requested
-	case TransactionsAndMembers:
-		next.Reason = DirectMembers
-	}
-	m.setOwner(e, next)
-}
-
-// nextVacating removes the placeholder. If the upstream cluster refuses that, it waits for it to expire.
-func (m *Machine) nextVacating(e *entry) *Action {
-	if api.IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= ClaimSession {
-		m.finishLeave(e)
-	} else if m.dueOrRevisit(e, m.retryAt(e)) && m.acquireSlot(e) {
-		return leaveAction(e)
-	}
-	return nil
-}
-
-// finishVacating ends a handover or a cancelled adoption. The owner record does not say which it was.
-func (m *Machine) finishVacating(e *entry) {
-	if m.setOwner(e, Owner{Upstream, m.Owner(e.id).Reason}) {
-		m.log(slog.LevelInfo, "group is owned by the upstream cluster", e.id)
-	}
-}
-
 // nextRelayed is next for a group that the upstream cluster owns.
 func (m *Machine) nextRelayed(e *entry, owner Owner) *Action {
-	switch {
-	case (owner.Reason.upstreamOnly() || m.mayAdoptEmpty(e, owner)) && m.wantsImport(e):
-		return m.nextDescribe(e, 0)
-	case owner.Reason == DirectMembers && m.now.Sub(e.migration.relayedAt) < ClaimSession && m.mayAdopt(e):
+	// A consumer may be waiting to learn whether the group has been deleted, or is empty.
+	mayBecomeLocal := owner.Reason.upstreamOnly() || m.mayAdoptEmpty(e, owner)
+	if mayBecomeLocal && m.wantsImport(e) {
+		return m.nextDescribe(e, withoutPause)
+	}
+
+	// Polling for an automatic adoption ends when no member uses a sidecar any more.
+	hasRelayedMembers := m.now.Sub(e.migration.watch.relayedAt) < ClaimSession
+	if owner.Reason == DirectMembers && hasRelayedMembers && m.mayAdopt(e) {
 		return m.nextDescribe(e, watchInterval)
 	}
 	return nil
 }
 
+// nextDescribe returns a Describe, or nil if the next poll must wait.
 func (m *Machine) nextDescribe(e *entry, interval time.Duration) *Action {
 	m.warnIfSlow(e)
-	if m.dueOrRevisit(e, m.retryAt(e)) && m.dueOrRevisit(e, e.migration.polledAt.Add(interval)) && m.acquireSlot(e) {
-		return &Action{Kind: Describe}
+	if !m.acquirePollSlot(e, interval) {
+		return nil
 	}
-	return nil
+	return &Action{Kind: Describe}
 }
 
+// acquirePollSlot is like acquireSlot, but first waits for the backoff, and for the interval since the last poll.
+func (m *Machine) acquirePollSlot(e *entry, interval time.Duration) bool {
+	if !m.dueOrRevisit(e, m.retryAt(e)) {
+		return false
+	}
+	if !m.dueOrRevisit(e, e.migration.polledAt.Add(interval)) {
+		return false
+	}
+	return m.acquireSlot(e)
+}
+
+// finishDescribe handles the description of a group whose members are upstream. It is ignored if the group has entered
+// another phase meanwhile.
 func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 	m.succeed(e)
-	afterOutage := m.now.Sub(e.migration.polledAt) >= hungAfter
-	e.migration.polledAt = m.now
-	switch owner := m.Owner(e.id); {
-	case owner.Phase == Adopting:
-		if afterOutage { // the members could not leave meanwhile
-			e.migration.since = m.now
+	followsOutage := m.now.Sub(e.migration.polledAt) >= hungAfter
+	e.migration.notePoll(m.now)
+
+	owner := m.Owner(e.id)
+	switch owner.Phase {
+	case Adopting:
+		// The members could not leave during the outage, so they are not reported as slow for it.
+		if followsOutage {
+			e.migration.restartClock(m.now)
 		}
-		if g.Holder != "" { // a placeholder from an earlier claim counts as a member until it expires
-			g.Members, g.MemberIDs = append(g.Members, g.Holder), append(g.MemberIDs, "")
-		}
-		if m.mayContinueAdoption(e, owner, g) {
-			m.setOwner(e, Owner{Claiming, owner.Reason})
-		}
-	case owner.Phase != Upstream:
-	case owner.Reason.upstreamOnly():
-		e.demand.intent, e.demand.readEnd = noIntent, m.nextSequence()
-		e.obstacle.group = g
-		if !g.ExcludesClassic() { // it was deleted, and its id is free
+		m.claimIfEmpty(e, owner, g)
+	case Upstream:
+		m.reviewRelayed(e, owner, g)
+	}
+}
+
+// reviewRelayed decides from its description whether the upstream cluster remains a group's owner.
+func (m *Machine) reviewRelayed(e *entry, owner Owner, g *UpstreamGroup) {
+	if owner.Reason.upstreamOnly() {
+		e.demand.satisfyByDescribe(m.nextSequence())
+		e.obstacle.noteDescription(g)
+
+		// The share or streams group has been deleted, so its id is free.
+		if !g.ExcludesClassic() {
 			m.forgetGroup(e.id)
 		}
-	case owner.Reason == DirectMembers && g.Type == api.ConsumerGroup && m.cfg.RejectDirect:
+		return
+	}
+	if owner.Reason != DirectMembers {
+		return
+	}
+
+	switch {
+	case g.Type == api.ConsumerGroup && m.cfg.RejectDirect:
+		// With exclusive claims, only an operator adopts a KIP-848 group.
 		m.relayFromNowOn(e, ConsumerProtocol, g)
 	case m.mayAdoptEmpty(e, owner) && m.wantsImport(e):
 		m.adoptIfEmpty(e, g)
-	case owner.Reason == DirectMembers:
+	default:
 		m.watchMembers(e, g)
 	}
-}
-
-// mayContinueAdoption reports whether the upstream members have left. It cancels an adoption that cannot succeed, and
-// an automatic one that a direct consumer would hold up.
-func (m *Machine) mayContinueAdoption(e *entry, owner Owner, g *UpstreamGroup) bool {
-	e.migration.awaited, e.migration.mixed = strings.Join(g.Members, ", "), g.HasClassicMembers
-	switch {
-	case g.Type == api.ShareGroup || g.Type == api.StreamsGroup:
-		m.adoptionFailed(e, errors.New(g.conflict()))
-	case len(g.Members) == 0:
-		return true
-	case owner.Reason == DirectMembers && m.hasDirectMember(e, g):
-		m.log(slog.LevelInfo, "a member has not come through a sidecar, adoption postponed", e.id,
-			"members", e.migration.awaited, "hint", "it connects directly, or has died and its session has not expired yet")
-		m.cancelAdoption(e)
-	default:
-		e.obstacle.clear(m.now)
-	}
-	return false
-}
-
-func (m *Machine) cancelAdoption(e *entry) {
-	owner := m.Owner(e.id)
-	owner.Phase = Upstream
-	if e.claim.isHeld() || e.claim.leftover {
-		owner.Phase = Vacating
-	}
-	m.setOwner(e, owner)
-}
-
-func (m *Machine) adoptionFailed(e *entry, err error) {
-	if errors.Is(err, kerr.GroupAuthorizationFailed) {
-		err = fmt.Errorf("the sidecars need the Read and Describe ACLs on the group: %w", err)
-	}
-	m.log(slog.LevelError, "adoption failed, the group stays upstream", e.id, "err", err)
-	if api.IsDenied(err) { // without the ACL, the placeholder is left to expire
-		e.claim.leftover = false
-	}
-	m.cancelAdoption(e)
-	e.migration.failure, e.migration.failedAt = err, m.now
-}
-
-// nextClaiming is next for a group in the phase Claiming. Once the placeholder is in it, no one else gets
-// partitions, so the offsets that are read then are final.
-func (m *Machine) nextClaiming(e *entry) *Action {
-	m.warnIfSlow(e)
-	switch {
-	case !m.dueOrRevisit(e, m.retryAt(e)) || !m.dueOrRevisit(e, e.migration.polledAt.Add(pollInterval)) || !m.acquireSlot(e):
-		return nil
-	case e.sync.phase == known && !e.claim.isHeld():
-		return m.joinAction(e)
-	}
-	return &Action{Kind: Read, Claim: e.claim.member, WithConfig: e.claim.isHeld()}
-}
-
-func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
-	owner := m.Owner(e.id)
-	if owner.Phase != Claiming {
-		return
-	}
-	delete(m.failing, e)
-	m.noteClaim(e, &r.Group)
-	if !m.mayContinueAdoption(e, owner, &r.Group) {
-		e.migration.polledAt = m.now
-		return
-	}
-	if !e.claim.isHeld() || !a.WithConfig {
-		e.sync.becomeKnown()
-		return
-	}
-	next := Owner{}
-	if owner.Reason == Transactions {
-		next.Reason = Transactions
-	}
-	var configErr error
-	if !m.editOrRetry(e, func(ed group.Editor) {
-		configErr = errors.Join(r.ConfigErr, m.adoptConfig(ed, e.id, r.Config))
-		m.replaceOffsets(ed, e.id, a.cluster, r.Offsets)
-		putOwner(ed, e.id, next)
-	}) {
-		return
-	}
-	m.enterPhase(e, next)
-	e.migration, e.retry, e.obstacle, e.claim.hadGap = migration{adoptedAt: m.now}, retry{}, obstacle{}, false
-	e.claim.wantedUntil = m.now.Add(membersExpectedFor)
-	e.demand.noteImport(m.now)
-	if configErr != nil {
-		hint := "set the missing consumer.* entries again through a sidecar"
-		if api.IsDenied(configErr) {
-			hint += "; reading them needs DESCRIBE_CONFIGS on the group"
-		}
-		m.warnOfConfig(e, "cannot copy the group's configuration from the upstream cluster", configErr, hint)
-	}
-	e.usage.touch(m.now)
-	e.sync.phase, e.sync.readAt = known, m.now
-	m.notePending(e, r)
-	m.log(slog.LevelInfo, "group migrated to the sidecars", e.id, "offsets", len(r.Offsets))
-}
-
-// replaceOffsets replaces an adopted group's local offsets, which predate the handover, with its upstream offsets.
-func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []group.Offset) {
-	for _, o := range slices.Collect(m.state.Offsets(id, m.cfg.Topics)) {
-		ed.DeleteOffset(id, o.Partition)
-	}
-	record := importRecord{state: imported, at: m.now.UnixMilli(), cluster: []byte(cluster)}
-	for _, o := range offsets {
-		if o.Offset >= 0 && ed.Import(id, o) {
-			record.found++
-		}
-	}
-	ed.DeleteBases(id)
-	ed.RecordStored(id, offsets)
-	m.putImport(ed, id, record)
-}
-
-// adoptConfig applies a group's upstream configuration. It returns the errors of the entries that it had to skip.
-func (m *Machine) adoptConfig(ed group.Editor, id string, config map[string]*string) error {
-	var skipped []error
-	values, err := m.state.MergeConfig(id, config, false)
-	if err != nil { // one value that is out of range must not cost the others
-		accepted := map[string]*string{}
-		for _, name := range group.ConfigOrder(config) {
-			accepted[name] = config[name]
-			if _, err := m.state.MergeConfig(id, accepted, false); err != nil {
-				delete(accepted, name)
-				skipped = append(skipped, err)
-			}
-		}
-		values, err = m.state.MergeConfig(id, accepted, false)
-	}
-	if err == nil {
-		ed.Configure(id, values)
-	}
-	return errors.Join(skipped...)
-}
-
-// forgetGroup deletes what is left of a group that was deleted upstream. It reports false if the disk is full.
-func (m *Machine) forgetGroup(id string) bool {
-	if e := m.entries[id]; e != nil {
-		e.claim.readsAfter = m.nextSequence() // a Read in flight may still return its offsets
-		e.migration.failure = nil
-	}
-	return m.edit(func(ed group.Editor) {
-		ed.DeleteGroup(id)
-		m.forgetImport(ed, id)
-		putOwner(ed, id, Owner{})
-	})
 }

@@ -147,7 +147,7 @@ func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
 	case g.Type == api.StreamsGroup:
 		m.log(slog.LevelInfo, "classic consumer is joining an empty streams group, relaying its requests", e.id)
 	case reason == DirectMembers:
-		e.migration.failure = nil
+		e.migration.clearFailure()
 		m.log(slog.LevelInfo, "group has members upstream, relaying its requests", e.id,
 			"members", phrase.ShortList(g.Members, ", "),
 			"hint", "the sidecars adopt the group once all its members connect through them")

@@ -42,13 +42,21 @@ func (p *postponement) lateNames() string {
 	return phrase.ShortList(slices.Sorted(maps.Values(p.late)), ", ")
 }
 
+func (p *postponement) startAsking(now time.Time) { p.asking.begin(now) }
+
+func (p *postponement) stopAsking() { p.asking.end() }
+
+func (p *postponement) forgetLateMembers() { p.late = nil }
+
+func (p *postponement) resetAttempts() { p.attempts = 0 }
+
 // postponeIfLate postpones the automatic handover of a KIP-848 group once its time is up.
 func (m *Machine) postponeIfLate(e *entry) {
 	postponed := &e.migration.postponed
 
 	// KIP-848 members are asked only after the classic ones have left.
 	if !m.state.Info(e.id).MixedProtocols {
-		postponed.asking.begin(m.now)
+		postponed.startAsking(m.now)
 	}
 
 	wait := firstHandoverWait << min(postponed.attempts, maxWaitDoublings)
@@ -81,9 +89,9 @@ func (m *Machine) reviewLateMembers(e *entry) {
 
 	switch {
 	case !m.wantsHandover(e) || m.isUpstreamHung(e):
-		postponed.asking.end()
+		postponed.stopAsking()
 	case postponed.hasLateMembers():
-		postponed.asking.begin(m.now)
+		postponed.startAsking(m.now)
 	default:
 		m.startHandover(e)
 	}

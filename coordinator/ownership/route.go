@@ -276,7 +276,7 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 	case m.isActiveTransactional(r.Group) && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)):
 		return m.awaitOrTimeout(m.entryOf(r.Group), r) // the handover may be cancelled
 	case m.setOwner(m.entryOf(r.Group), Owner{Returning, as}): // an application continues with the new protocol
-		m.entryOf(r.Group).migration.failure = nil
+		m.entryOf(r.Group).migration.clearFailure()
 		m.log(slog.LevelInfo, "migrating group to the upstream cluster", r.Group, "client", r.ClientID,
 			"why", "it is becoming a streams group, which only the upstream cluster can serve")
 	}

@@ -211,11 +211,11 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	}
 	if e.claim.isHeld() && owner.Phase == Local && m.Mode(id) != Off {
 		c.Exclusive = m.whyExclusive(id)
-		if len(e.claim.waiting) > 0 {
+		if e.claim.hasWaitingConsumers() {
 			c.Exclusive, c.Parked = m.whyParked(e), phrase.ShortList(e.claim.waiting, ", ")
 		}
 	}
-	c.AdoptionAwaits = e.migration.stalled
+	c.AdoptionAwaits = e.migration.watch.stalled
 	c.Deleting = m.importOf(id).state == deleting && m.isMirrored(id) && !m.state.Info(id).Exists
 	if o.hasReaders() {
 		if c.SeenAt = o.last; o.kind != otherSidecars {
