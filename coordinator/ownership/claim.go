@@ -264,12 +264,6 @@ func (m *Machine) checkClaim(id string) *entry {
 	return e
 }
 
-// elapsed returns the time since then by whichever clock has advanced more. The monotonic clock stops while the machine
-// sleeps, and the wall clock may be set back.
-func (m *Machine) elapsed(then time.Time) time.Duration {
-	return max(m.now.Sub(then), m.now.Round(0).Sub(then))
-}
-
 // lapse records that others may have used the group, and has it read again. Its requests wait for that, unless a
 // deletion is pending or the disk is full.
 func (m *Machine) lapse(e *entry) {

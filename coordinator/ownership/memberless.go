@@ -25,18 +25,21 @@ func (m *Machine) needsNoClaim(id string) bool {
 	return m.isMemberless(id) && m.Owner(id).Phase == Local && !m.state.Info(id).Controlled && !m.cfg.RejectDirect
 }
 
-// goesUnclaimed reports whether the placeholder should stay out of a memberless group for now.
+// goesUnclaimed reports whether the placeholder should stay out of a memberless group for now. While members are
+// expected it does not, and the entry is revisited afterwards.
 func (m *Machine) goesUnclaimed(e *entry) bool {
-	c := &e.claim
-	return m.needsNoClaim(e.id) && !c.renews && len(c.waiting) == 0 && m.dueOrRevisit(e, c.wantedUntil)
+	if !m.needsNoClaim(e.id) || e.claim.renews || e.claim.hasWaitingConsumers() {
+		return false
+	}
+	return m.dueOrRevisit(e, e.claim.wantedUntil)
 }
 
 // renewOffsets is called at each import of a memberless group, which is at least once a day. If the group has ever had
 // a member upstream, Kafka expires its offsets a week after the last one left, however recent they are. So the
-// placeholder joins for a moment, unless it has done so recently. In other
-// groups, it is enough to write the offsets again.
+// placeholder joins for a moment, unless it has done so recently. In other groups, it is enough to write the offsets
+// again.
 func (m *Machine) renewOffsets(e *entry, g *UpstreamGroup) {
-	e.claim.renews = g.HadMembers && g.Holder == "" && m.now.Sub(m.scan.renewedAt[e.id]) >= RefreshEvery/2
+	e.claim.planRenewal(g, m.now.Sub(m.scan.renewedAt[e.id]))
 	if e.usage.phase == refreshing && !g.HadMembers {
 		e.sync.becomeRewrite()
 	}
@@ -45,8 +48,10 @@ func (m *Machine) renewOffsets(e *entry, g *UpstreamGroup) {
 // reimportDaily marks a memberless group stale a day after its import. The record has that time, so a failover does not
 // postpone it.
 func (m *Machine) reimportDaily(e *entry) {
-	if r := m.importOf(e.id); r.isImported() && m.now.Sub(time.UnixMilli(r.at)) >= RefreshEvery && m.needsNoClaim(e.id) {
-		m.markStale(e, r)
+	record := m.importOf(e.id)
+	isDue := record.isImported() && m.now.Sub(time.UnixMilli(record.at)) >= RefreshEvery
+	if isDue && m.needsNoClaim(e.id) {
+		m.markStale(e, record)
 		e.sync.becomeRewrite()
 	}
 }

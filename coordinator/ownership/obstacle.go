@@ -225,15 +225,3 @@ func (m *Machine) endTrouble(e *entry) {
 		e.obstacle.endTrouble()
 	}
 }
-
-// keepUntil returns until when an entry without work must be remembered.
-func (m *Machine) keepUntil(e *entry) time.Time {
-	if m.lifecycle == releasing {
-		return e.demand.until
-	}
-
-	until := later(e.demand.until, e.demand.imported.since.Add(ImportValidFor))
-	until = later(until, e.pending.keepUntil())
-	until = later(until, e.migration.keepUntil())
-	return later(until, e.obstacle.keepUntil())
-}

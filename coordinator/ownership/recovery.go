@@ -16,7 +16,7 @@ import (
 // The default intervals are 3 s and, with KIP-848, 5 s.
 const lostMembersWait = 6 * time.Second
 
-// DelayJoins is called if this cluster has just replaced a lost one, whose members it may not know.
+// DelayJoins is called if this cluster has just superseded a lost one, whose members it may not know.
 func (m *Machine) DelayJoins(now time.Time) { m.assignAfter = now.Add(lostMembersWait) }
 
 // Recovery describes how this sidecar's replica became its cluster. It is zero if the cluster started in another way.
@@ -36,12 +36,24 @@ type recoveryRecord struct {
 	cluster  string
 }
 
+func (r recoveryRecord) encode() []byte {
+	value := binary.BigEndian.AppendUint64(newValue(), uint64(r.at))
+	value = binary.BigEndian.AppendUint64(value, uint64(r.laggedAt))
+	return append(value, r.cluster...)
+}
+
+// lastRecovery returns the record of recoveries, which is zero if there has been none.
 func (m *Machine) lastRecovery() recoveryRecord {
-	f, ok := fieldsOf(m.state.Lookup(group.RecoveryRecord, ""), 16)
+	fields, ok := fieldsOf(m.state.Lookup(group.RecoveryRecord, ""), 16)
 	if !ok {
 		return recoveryRecord{}
 	}
-	return recoveryRecord{int64(binary.BigEndian.Uint64(f)), int64(binary.BigEndian.Uint64(f[8:])), string(f[16:])}
+
+	return recoveryRecord{
+		at:       int64(binary.BigEndian.Uint64(fields)),
+		laggedAt: int64(binary.BigEndian.Uint64(fields[8:])),
+		cluster:  string(fields[16:]),
+	}
 }
 
 // recordRecovery replicates Config.Recovery once, so that a failover does not forget it.
@@ -49,21 +61,25 @@ func (m *Machine) recordRecovery() {
 	if m.cfg.Recovery == nil {
 		return
 	}
-	r, last := m.cfg.Recovery(), m.lastRecovery()
-	if r.Cluster == "" || r.Cluster == last.cluster {
+
+	recovery := m.cfg.Recovery()
+	last := m.lastRecovery()
+	if recovery.Cluster == "" || recovery.Cluster == last.cluster {
 		return
 	}
-	if r.MayLag {
-		last.laggedAt = m.now.UnixMilli()
+
+	// An earlier lag still matters to the groups that have not been read since.
+	record := recoveryRecord{at: m.now.UnixMilli(), laggedAt: last.laggedAt, cluster: recovery.Cluster}
+	if recovery.MayLag {
+		record.laggedAt = record.at
 	}
-	value := binary.BigEndian.AppendUint64(newValue(), uint64(m.now.UnixMilli()))
-	value = append(binary.BigEndian.AppendUint64(value, uint64(last.laggedAt)), r.Cluster...)
-	m.emit(m.state.Edit(m.now, func(ed group.Editor) {
-		if r.MayLag {
-			putDenials(ed, r.Denied, last.laggedAt)
+
+	m.forceEdit(func(ed group.Editor) {
+		if recovery.MayLag {
+			putDenials(ed, recovery.Denied, record.laggedAt)
 		}
-		ed.Put(group.RecoveryRecord, "", value)
-	}))
+		ed.Put(group.RecoveryRecord, "", record.encode())
+	})
 }
 
 // putDenials records the denials of the recovery at the given time. That time keeps them from applying to a later
@@ -90,13 +106,15 @@ func (r importRecord) isUnreadSince(at int64) bool {
 	return at != 0 && (r.state == stale || r.isReleased()) && r.at <= at
 }
 
-// joinsWaitUntil returns when a request may be served without giving a partition a second consumer.
+// joinsWaitUntil returns when a request may be served without giving a partition a second consumer, or the zero time.
 func (m *Machine) joinsWaitUntil(req kmsg.Request) time.Time {
 	if !m.now.Before(m.assignAfter) {
 		return time.Time{}
 	}
+
 	switch intentOf(req) {
 	case toJoinClassic:
+		// The group's first rebalance takes the rest of the time.
 		return m.assignAfter.Add(-m.cfg.InitialRebalanceDelay)
 	case toJoinConsumer:
 		return m.assignAfter
@@ -109,14 +127,21 @@ func (m *Machine) unmirrored(id string) (all []group.UnmirroredOffset) {
 	if StoredOwner(m.state, id).Phase.IsUpstream() {
 		return nil
 	}
-	record, bases := m.importOf(id), m.state.Bases(id)
+
+	record := m.importOf(id)
+	bases := m.state.Bases(id)
 	for o := range m.state.Offsets(id, m.cfg.Topics) {
-		base, known := bases[o.Partition]
-		if !known {
+		// A released group has no bases, but its commits were written before the release.
+		wasReleased := m.isMirrored(id) && record.isReleased() && record.covers(o)
+		if o.Imported || o.Replaced || wasReleased {
+			continue
+		}
+
+		base, isRecorded := bases[o.Partition]
+		if !isRecorded {
 			base = group.BaseAt(none)
 		}
-		wasWritten := m.isMirrored(id) && record.isReleased() && record.covers(o)
-		if !o.Imported && !o.Replaced && !wasWritten && base != group.BaseAt(o.Offset) {
+		if base != group.BaseAt(o.Offset) {
 			all = append(all, group.UnmirroredOffset{
 				Topic: o.Topic, Partition: o.Index, Local: o.Offset, Stored: base.Stored, Sent: base.Sent,
 			})
@@ -131,13 +156,17 @@ func (m *Machine) CopyOffsets(now time.Time, id string) *group.OffsetCopy {
 	if !m.isMirrored(id) {
 		return &group.OffsetCopy{}
 	}
-	c := &group.OffsetCopy{Pending: m.unmirrored(id)}
-	if e := m.track(id); e == nil || m.isDenied(e) {
-		c.Problem = errCopyDenied.Error()
-	} else if len(e.sync.changes) > 0 || e.sync.phase == overflowed {
+
+	unmirrored := m.unmirrored(id)
+	e := m.track(id)
+	if e == nil || m.isDenied(e) {
+		return &group.OffsetCopy{Pending: unmirrored, Problem: errCopyDenied.Error()}
+	}
+
+	if len(e.sync.changes) > 0 || e.sync.phase == overflowed {
 		e.sync.expedite()
 	}
-	return c
+	return &group.OffsetCopy{Pending: unmirrored}
 }
 
 // Inventory describes what would be lost with a replica.
@@ -147,29 +176,32 @@ type Inventory struct {
 	Unmirrored map[string][]string
 }
 
-func (h *Inventory) add(id, topic string) {
-	h.AnyOffsets = true
-	if !slices.Contains(h.Unmirrored[id], topic) {
-		h.Unmirrored[id] = append(h.Unmirrored[id], topic)
+func (inv *Inventory) add(id, topic string) {
+	inv.AnyOffsets = true
+	if !slices.Contains(inv.Unmirrored[id], topic) {
+		inv.Unmirrored[id] = append(inv.Unmirrored[id], topic)
 	}
 }
 
 // Inventory walks through all groups. The Machine need not be active.
 func (m *Machine) Inventory() Inventory {
-	h, walk := Inventory{Unmirrored: map[string][]string{}}, m.state.Walk()
+	inventory := Inventory{Unmirrored: map[string][]string{}}
+
+	walk := m.state.Walk()
 	for id, more := walk.Next(); more; id, more = walk.Next() {
-		committed, _ := m.state.GroupTopics(id)
-		h.AnyOffsets = h.AnyOffsets || len(committed) > 0
+		if committed, _ := m.state.GroupTopics(id); len(committed) > 0 {
+			inventory.AnyOffsets = true
+		}
 		for _, o := range m.unmirrored(id) {
-			h.add(id, o.Topic)
+			inventory.add(id, o.Topic)
 		}
 	}
-	return h
+	return inventory
 }
 
-// AddUnapplied adds a record to h that is in the log, but not in the State.
-func (m *Machine) AddUnapplied(h *Inventory, r group.Record) {
+// AddUnapplied adds a record that is in the log, but not in the State, to an inventory.
+func (m *Machine) AddUnapplied(inventory *Inventory, r group.Record) {
 	if c, ok := group.ChangeOf(r); ok && c.Topic != nil && !m.isLocalTopic(string(c.Topic)) {
-		h.add(string(c.Group), string(c.Topic))
+		inventory.add(string(c.Group), string(c.Topic))
 	}
 }

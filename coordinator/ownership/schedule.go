@@ -1,11 +1,8 @@
 package ownership
 
 import (
-	"cmp"
 	"slices"
 	"time"
-
-	"github.com/google/btree"
 )
 
 // Thousands of groups become due together after a failover. Pools limit how many are worked on at a time, which bounds
@@ -60,10 +57,41 @@ func (m *Machine) writeInterval() time.Duration {
 	return min(max(minWriteInterval, m.load.current, m.load.previous), m.cfg.MirrorEvery)
 }
 
+// pool is a set of entries that may have an action in flight, and the queue for it.
 type pool struct {
 	holders map[*entry]bool
 	offsets int      // the sum of their slots' offsets
 	queue   []*entry // may include entries that no longer wait
+}
+
+func (p *pool) add(e *entry, offsets int, now time.Time) {
+	if p.holders == nil {
+		p.holders = map[*entry]bool{}
+	}
+	p.holders[e] = true
+	p.offsets += offsets
+	e.slot = slot{heldIn: p, since: now, offsets: offsets}
+}
+
+// enqueue makes an entry wait for this pool. If it was waiting for the other one, that time still counts.
+func (p *pool) enqueue(e *entry, now time.Time) {
+	if e.slot.queuedIn == nil {
+		e.slot.since = now
+	}
+	if e.slot.queuedIn != p {
+		e.slot.queuedIn = p
+		p.queue = append(p.queue, e)
+	}
+}
+
+// recentHolders counts the entries that have had their slot for less than slowAfter.
+func (p *pool) recentHolders(now time.Time) (n int) {
+	for e := range p.holders {
+		if now.Sub(e.slot.since) < slowAfter {
+			n++
+		}
+	}
+	return n
 }
 
 // slot is an entry's place in a pool, or in its queue.
@@ -81,6 +109,21 @@ type pacing struct {
 
 func (p *pacing) dispatchAt(at time.Time) { p.dueAt = at }
 
+// reserve charges the work on one group to the pace. If it is too early, it reports false and schedules a dispatch.
+func (p *pacing) reserve(offsets int, now time.Time) bool {
+	if !now.Before(p.until) {
+		return true
+	}
+
+	start := later(p.nextAt, now.Add(-paceBurst))
+	if start.After(now) {
+		p.dispatchAt(start)
+		return false
+	}
+	p.nextAt = start.Add(pacePerGroup + time.Duration(offsets)*pacePerOffset)
+	return true
+}
+
 // CommitsWait reports that a commit had to wait for the log.
 func (m *Machine) CommitsWait(now time.Time) { m.pacing.until = now.Add(pacedFor) }
 
@@ -89,16 +132,17 @@ func (m *Machine) isUrgent(e *entry) bool { return m.isAwaited(e) || m.holdsUpMi
 
 // holdsUpMigrationOrStop reports whether a migration, or this sidecar's stop, waits for the entry's next action.
 func (m *Machine) holdsUpMigrationOrStop(e *entry) bool {
-	phase := m.Owner(e.id).Phase
-	isMigrating := phase != Local && phase != Upstream
-	return isMigrating || m.lifecycle == releasing || m.isFlushing(e)
+	return m.Owner(e.id).Phase.isMigrating() || m.lifecycle == releasing || m.isFlushing(e)
 }
 
-// acquireSlot reports whether the entry may start an action. If not, it is advanced again when its turn comes.
+// acquireSlot gets the entry a slot for its next action. If it reports false, the entry is queued, and is advanced
+// again when its turn comes.
 func (m *Machine) acquireSlot(e *entry) bool {
-	if e.slot.heldIn != nil || e.claim.phase == granted { // the number of joins has its own limit
+	// The number of granted claims has its own limit.
+	if e.slot.heldIn != nil || e.claim.phase == granted {
 		return true
 	}
+
 	p := &m.background
 	if m.isAwaited(e) {
 		p = &m.urgent
@@ -106,37 +150,56 @@ func (m *Machine) acquireSlot(e *entry) bool {
 	if len(p.queue) == 0 && m.admit(p, e) {
 		return true
 	}
-	if e.slot.queuedIn == nil {
-		e.slot.since = m.now
-	}
-	if e.slot.queuedIn != p {
-		e.slot.queuedIn, p.queue = p, append(p.queue, e)
-	}
+
+	p.enqueue(e, m.now)
 	return false
 }
 
 // admit assigns the entry a slot in the pool, and reports false if the pool is full.
 func (m *Machine) admit(p *pool, e *entry) bool {
-	offsets := 0
-	if p == &m.urgent {
-		if len(p.holders) >= maxUrgent {
+	if p == &m.background {
+		return m.admitToBackground(e)
+	}
+
+	// The urgent pool limits only the number of groups, and counts no offsets.
+	if len(p.holders) >= maxUrgent {
+		return false
+	}
+	p.add(e, 0, m.now)
+	return true
+}
+
+// admitToBackground is admit for work that no request waits for.
+func (m *Machine) admitToBackground(e *entry) bool {
+	p := &m.background
+
+	// A Write carries the changes. A Read returns all stored offsets, and takes memory for every partition.
+	stored := len(e.sync.changes)
+	inMemory := stored
+	if e.sync.phase != known {
+		stored = m.state.ItemCount(e.id)
+		inMemory = max(stored, m.partitionCount(e.id))
+	}
+
+	// A group that exceeds the limit by itself is admitted alone.
+	exceedsMemory := p.offsets > 0 && p.offsets+inMemory > maxSlotOffsets
+	if exceedsMemory || len(p.holders) >= maxWorking {
+		return false
+	}
+
+	// A stop or a flush has little time, so only the limits on memory apply.
+	isHurried := m.lifecycle == releasing || m.now.Sub(m.flushedAt) < FlushTimeout
+	if !isHurried {
+		// No event marks a holder as slow, but the next tick of the scan tries again.
+		if len(p.holders) >= maxBackground && p.recentHolders(m.now) >= maxBackground {
 			return false
 		}
-	} else {
-		stored, requested := len(e.sync.changes), 0
-		if e.sync.phase != known {
-			stored, requested = m.state.ItemCount(e.id), m.partitionCount(e.id)
-		}
-		offsets = max(stored, requested) // for the memory limit; pacing counts only stored offsets
-		if p.offsets > 0 && p.offsets+offsets > maxSlotOffsets || !m.hasBackgroundRoom(stored) {
+		if !m.pacing.reserve(stored, m.now) {
 			return false
 		}
 	}
-	if p.holders == nil {
-		p.holders = map[*entry]bool{}
-	}
-	p.holders[e], p.offsets = true, p.offsets+offsets
-	e.slot = slot{heldIn: p, since: m.now, offsets: offsets}
+
+	p.add(e, inMemory, m.now)
 	return true
 }
 
@@ -150,40 +213,11 @@ func (m *Machine) partitionCount(id string) (n int) {
 	return n
 }
 
-func (m *Machine) hasBackgroundRoom(offsets int) bool {
-	p := &m.background
-	if len(p.holders) >= maxWorking {
-		return false
-	}
-	if m.lifecycle == releasing || m.now.Sub(m.flushedAt) < FlushTimeout {
-		return true
-	}
-	if len(p.holders) >= maxBackground {
-		recent := 0
-		for e := range p.holders {
-			if m.now.Sub(e.slot.since) < slowAfter {
-				recent++
-			}
-		}
-		if recent >= maxBackground {
-			return false // the next scan tick tries again
-		}
-	}
-	if m.now.Before(m.pacing.until) {
-		start := later(m.pacing.nextAt, m.now.Add(-paceBurst))
-		if start.After(m.now) {
-			m.pacing.dueAt = start
-			return false
-		}
-		m.pacing.nextAt = start.Add(pacePerGroup + time.Duration(offsets)*pacePerOffset)
-	}
-	return true
-}
-
 // isStalled reports whether a pool's queue waits because the upstream cluster does not respond.
 func (m *Machine) isStalled(p *pool) bool {
 	for e := range p.holders {
-		if m.failing[e] || e.action != nil && m.now.Sub(e.action.waitingSince) >= silentAfter {
+		isSilent := e.action != nil && m.now.Sub(e.action.waitingSince) >= silentAfter
+		if isSilent || m.failing[e] {
 			return true
 		}
 	}
@@ -202,18 +236,26 @@ func (m *Machine) freeSlot(e *entry) {
 func (m *Machine) dispatch() {
 	m.pacing.dueAt = time.Time{}
 	m.grantClaims()
-	for _, p := range [...]*pool{&m.urgent, &m.background} {
-		for len(p.queue) > 0 {
-			e := p.queue[0]
-			waits := e.slot.queuedIn == p
-			if waits && !m.admit(p, e) {
-				break
-			}
-			p.queue[0], p.queue = nil, p.queue[1:]
-			if waits {
-				m.advance(e)
-			}
+	m.serveQueue(&m.urgent)
+	m.serveQueue(&m.background)
+}
+
+// serveQueue admits and advances the entries that wait for a pool, in order, until it is full.
+func (m *Machine) serveQueue(p *pool) {
+	for len(p.queue) > 0 {
+		e := p.queue[0]
+
+		// The entry has a slot by now, or has moved to the other queue.
+		if e.slot.queuedIn != p {
+			popFirst(&p.queue)
+			continue
 		}
+
+		if !m.admit(p, e) {
+			return
+		}
+		popFirst(&p.queue)
+		m.advance(e)
 	}
 }
 
@@ -231,89 +273,4 @@ func popLast(queue *[]*entry) *entry {
 	last := (*queue)[i]
 	*queue = slices.Delete(*queue, i, i+1)
 	return last
-}
-
-// dueOrRevisit reports whether a time has come. If not, it calls revisitAt.
-func (m *Machine) dueOrRevisit(e *entry, at time.Time) bool {
-	m.revisitAt(e, at)
-	return !at.After(m.now)
-}
-
-// revisitAt is like advanceAt, but ignores a time that has already come.
-func (m *Machine) revisitAt(e *entry, at time.Time) {
-	if at.After(m.now) {
-		m.advanceAt(e, at)
-	}
-}
-
-// advanceAt makes sure that the entry is advanced by the given time.
-func (m *Machine) advanceAt(e *entry, at time.Time) {
-	if e.dueAt.IsZero() || at.Before(e.dueAt) {
-		m.setTimer(e, at)
-	}
-}
-
-func (m *Machine) advanceSoon(e *entry) { m.advanceAt(e, m.now.Add(changeDelay)) }
-
-func (m *Machine) advanceAll() {
-	for _, e := range m.entries {
-		m.advanceAt(e, m.now)
-	}
-}
-
-// earlier returns the earlier of two times, where the zero time means never.
-func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
-}
-
-// period is a condition, and since when it has held.
-type period struct {
-	holds bool
-	since time.Time
-}
-
-func (p *period) restart(now time.Time) { *p = period{true, now} }
-
-func (p *period) end() { *p = period{} }
-
-// begin is like restart, unless the condition already holds.
-func (p *period) begin(now time.Time) {
-	if !p.holds {
-		p.restart(now)
-	}
-}
-
-// length returns for how long the condition has held, or 0.
-func (p *period) length(now time.Time) time.Duration {
-	if !p.holds {
-		return 0
-	}
-	return now.Sub(p.since)
-}
-
-func newTimers() *btree.BTreeG[*entry] {
-	return btree.NewG(16, func(a, b *entry) bool {
-		return cmp.Or(a.dueAt.Compare(b.dueAt), cmp.Compare(a.dueOrder, b.dueOrder)) < 0
-	})
-}
-
-// setTimer sets when the entry is advanced. The zero time means never.
-func (m *Machine) setTimer(e *entry, at time.Time) {
-	m.timers.Delete(e)
-	if e.dueAt = at; !at.IsZero() {
-		m.timerCount++
-		// A time from a record has no monotonic reading. It gets one, or a change of the clock would break the order.
-		e.dueAt, e.dueOrder = m.now.Add(at.Sub(m.now)), m.timerCount
-		m.timers.ReplaceOrInsert(e)
-	}
 }

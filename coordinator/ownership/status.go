@@ -120,6 +120,14 @@ func (m *Machine) canServeFromLocalOffsets(id string) bool {
 	return !m.Owner(id).Transactional() && m.hasNewestOffsets(id, m.importOf(id)) && !m.fetchesTimeOut(id)
 }
 
+// lacksClaim reports whether a group has local members but no claim. While the last sidecar stops, that is intended.
+func (m *Machine) lacksClaim(e *entry) bool {
+	if e.claim.isHeld() || m.lifecycle == releasing {
+		return false
+	}
+	return m.state.Info(e.id).InUse && !m.Owner(e.id).Phase.IsUpstream()
+}
+
 // whyUnprotected returns why a group with members has no claim, or "" if it needs none or is about to get it.
 func (m *Machine) whyUnprotected(e *entry) string {
 	c := &e.claim

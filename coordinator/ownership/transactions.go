@@ -120,13 +120,6 @@ func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
 	return m.routeUpstreamOffsets(r, record)
 }
 
-func (m *Machine) topicName(name string, id [16]byte) string {
-	if name == "" {
-		name, _ = m.cfg.Topics.TopicName(id)
-	}
-	return name
-}
-
 // becomeTransactional moves a group's offsets upstream. It reports false if the disk is full.
 func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool {
 	upToDate := m.isMirrored(e.id) && e.sync.phase == known && !e.sync.isBehind()

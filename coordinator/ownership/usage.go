@@ -1,6 +1,10 @@
 package ownership
 
-import "time"
+import (
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
 
 // usePhase is how a group without members is being released.
 type usePhase uint8
@@ -35,3 +39,28 @@ func (u *usage) startExistenceCheck() { u.phase = checkingExistence }
 
 // resetPhase ends any of those phases, without counting as a use.
 func (u *usage) resetPhase() { u.phase = inUse }
+
+// isUnused reports whether a group without members is due to be released. If not, the entry is revisited when it is.
+func (m *Machine) isUnused(e *entry) bool {
+	if e.usage.phase != inUse {
+		return true
+	}
+
+	if e.claim.phase == queued {
+		if m.atClaimLimit(withoutMembers) {
+			return m.dueOrRevisit(e, e.usage.at.Add(unclaimedIdleAfter))
+		}
+
+		// The limit may be reached while the group waits.
+		m.revisitAt(e, m.now.Add(unclaimedIdleAfter/2))
+	}
+	return m.dueOrRevisit(e, e.usage.at.Add(m.cfg.IdleAfter))
+}
+
+// isUnusedImport reports whether a group whose offsets are not mirrored can do without its claim.
+func (m *Machine) isUnusedImport(e *entry, info group.Info) bool {
+	if m.isMirrored(e.id) || info.InUse || info.Controlled {
+		return false
+	}
+	return m.Owner(e.id).Phase == Local && m.isUnused(e)
+}
