@@ -78,12 +78,12 @@ func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 	}
 
 	// A denial that is newer than the request is the result that it has waited for.
-	ticket := m.ticket(r)
+	ticket := m.takeTicket(r)
 	if e.obstacle.deniedAt > ticket {
 		return Decision{Verdict: Serve}
 	}
 
-	until := m.waitUntil(r)
+	until := m.beginWait(r)
 	until = earlier(until, r.Wait.Since.Add(recheckWait))
 	if !now.Before(until) || m.failedRecently(e) {
 		return Decision{Verdict: Serve}

@@ -186,7 +186,7 @@ func fetchedTopics(req *kmsg.OffsetFetchRequest, id string) (topics []kmsg.Offse
 func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, record importRecord) Decision {
 	e := m.entryOf(r.Group)
 	p := &e.pending
-	until := m.waitUntil(r)
+	until := m.beginWait(r)
 	m.advanceSoon(e)
 
 	// A check has ended while the fetch waited. It is enough, unless it was made for other topics.
@@ -215,7 +215,7 @@ func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, re
 	if p.action == nil && !m.pendingChecks.atLimit() {
 		m.startPendingCheck(e, req)
 	}
-	m.ticket(r)
+	m.takeTicket(r)
 	return Decision{Verdict: Wait, Until: earlier(until, m.now.Add(UrgentRetry))}
 }
 

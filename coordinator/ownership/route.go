@@ -1,8 +1,6 @@
 package ownership
 
 import (
-	"cmp"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -74,6 +72,7 @@ type Decision struct {
 	Problem   group.Problem
 }
 
+// timeout returns the decision for a request that cannot be served yet: an error that its client retries.
 func timeout(req kmsg.Request) Decision { return Decision{Verdict: Reject, Code: api.WaitCode(req)} }
 
 // IsLocal reports whether Route would serve a request's part for one group at once. It does not know the client
@@ -87,12 +86,20 @@ func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 	if !m.cfg.Enabled() {
 		return true
 	}
+
 	e := m.checkClaim(id)
 	record := m.importOf(id)
-	fetch, fetches := req.(*kmsg.OffsetFetchRequest)
-	return !m.isRefused(e, req) && !m.needsImport(e, id, req, record) && !m.needsComparison(e, id, req) &&
-		!m.describesUnimported(id, req, record) &&
-		!(fetches && (owner.Transactional() || m.needsPendingCheck(e, id, fetch, record)))
+	if m.isRefused(e, req) || m.describesUnimported(id, req, record) {
+		return false
+	}
+	if m.needsImport(e, id, req, record) || m.needsComparison(e, id, req) {
+		return false
+	}
+
+	if fetch, isFetch := req.(*kmsg.OffsetFetchRequest); isFetch {
+		return !owner.Transactional() && !m.needsPendingCheck(e, id, fetch, record)
+	}
+	return true
 }
 
 // Route decides who serves a request.
@@ -101,17 +108,17 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	e := m.checkClaim(r.Group)
 	m.noteLateMember(e, r.Body)
 	owner := m.Owner(r.Group)
+
 	if r.ClientID == api.StoredOffsetsClientID && r.Body.Key() == int16(kmsg.OffsetFetch) {
-		if owner.Phase.IsUpstream() || owner.Transactional() { // its offsets are upstream; clients do not retry this code
-			return Decision{Verdict: Reject, Code: kerr.OperationNotAttempted.Code}
-		}
-		return Decision{Verdict: Serve}
+		return routeStoredOffsets(owner)
 	}
 	if m.isDenied(e) && m.needsUpstream(e, r.Body, owner) {
-		if d := m.AwaitRecheck(now, r); d.Verdict == Wait {
-			return d
+		decision := m.AwaitRecheck(now, r)
+		if decision.Verdict == Wait {
+			return decision
 		}
 	}
+
 	switch api.TraitsOf(r.Body).Strategy {
 	case api.Transaction:
 		return m.routeTransaction(r, owner)
@@ -122,25 +129,41 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	case api.Relay:
 		return Decision{Verdict: RelayOnce}
 	}
-	if intentOf(r.Body) != toJoinConsumer { // upstream may not support that, so it counts only once it has succeeded
+
+	// The upstream cluster may not support a KIP-848 join, so that counts only once it has succeeded.
+	if intentOf(r.Body) != toJoinConsumer {
 		m.noteRelayedMember(r, owner)
 	}
+	return m.routeByPhase(e, r, owner)
+}
+
+// routeStoredOffsets decides on a command's fetch of what the sidecars store, which never waits for the upstream
+// cluster. If the offsets live upstream, it gets an error that clients do not retry.
+func routeStoredOffsets(owner Owner) Decision {
+	if owner.Phase.IsUpstream() || owner.Transactional() {
+		return Decision{Verdict: Reject, Code: kerr.OperationNotAttempted.Code}
+	}
+	return Decision{Verdict: Serve}
+}
+
+// routeByPhase decides on a request that either coordinator could serve. The entry may be nil.
+func (m *Machine) routeByPhase(e *entry, r *Request, owner Owner) Decision {
+	phase := owner.Phase
 	traits := api.TraitsOf(r.Body)
-	switch phase := owner.Phase; {
-	case phase == Upstream && owner.Reason.upstreamOnly() && usesAsConsumerGroup(r.Body):
-		return m.routeAfterDescribe(r)
-	case owner == Owner{Upstream, DirectMembers} && intentOf(r.Body).joins():
-		return m.routeRelayedJoin(r, owner)
+	keepsMembership := traits.Heartbeat || traits.Waits
+
+	switch {
 	case phase == Upstream:
-		return Decision{Verdict: Relay}
+		return m.routeRelayed(r, owner)
 	case phase == Writing, phase == Vacating:
-		return m.WaitForMigration(now, r)
-	case phase != Local && (traits.Heartbeat || traits.Waits) && !m.evictsLater(r, phase):
+		return m.WaitForMigration(m.now, r)
+	case phase.isMigrating() && keepsMembership && !m.evictsLater(r, phase):
 		return Decision{Verdict: Evict}
 	case traits.Heartbeat && e.isAskingSender(r.Body):
 		return Decision{Verdict: Evict}
-	case phase == Claiming && traits.WritesOffsets: // the placeholder would block it, or the import would miss it
-		return m.WaitForMigration(now, r)
+	case phase == Claiming && traits.WritesOffsets:
+		// The placeholder would block the request, or the import would miss it.
+		return m.WaitForMigration(m.now, r)
 	case phase.IsUpstream():
 		return Decision{Verdict: Relay}
 	}
@@ -151,53 +174,75 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 // from lag monitors, do not count.
 func (m *Machine) startsConsuming(req kmsg.Request) bool {
 	wanted := intentOf(req)
-	return wanted.joins() ||
-		wanted == toFetch && len(group.TopicsOf(req, m.cfg.Topics))+len(group.UnnamedTopics(req, m.cfg.Topics)) > 0
+	if wanted == toFetch {
+		return len(group.TopicsOf(req, m.cfg.Topics)) > 0 || len(group.UnnamedTopics(req, m.cfg.Topics)) > 0
+	}
+	return wanted.joins()
 }
 
+// routeLocal decides on a request for a group whose members, if it has any, are in the sidecars.
 func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
-	e, record := m.entries[r.Group], m.importOf(r.Group)
-	fetch, fetches := r.Body.(*kmsg.OffsetFetchRequest)
-	if fetches && owner.Transactional() {
+	e := m.entries[r.Group]
+	record := m.importOf(r.Group)
+	fetch, isFetch := r.Body.(*kmsg.OffsetFetchRequest)
+
+	if isFetch && owner.Transactional() {
 		return m.routeUpstreamOffsets(r, record)
 	}
+
+	// The new member could not fetch its offsets.
 	if m.isDenied(e) && m.addsTransactionalMember(r.Group, r.Body) {
 		return m.awaitOrTimeout(e, r)
 	}
 	if m.isRefused(e, r.Body) {
 		e.obstacle.noteAsked(m.now)
-		return Decision{
-			Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code, Reason: group.RejectOther, Problem: importRequired,
-		}
+		code := kerr.GroupAuthorizationFailed.Code
+		return Decision{Verdict: Reject, Code: code, Reason: group.RejectOther, Problem: importRequired}
 	}
+
+	// If others have the group, its members are normally removed by now. But that takes a record, and the disk may be
+	// full.
 	if e != nil && e.obstacle.endsMembership(r.Body) && m.readsUpstreamTopics(r.Group) {
-		// The members are normally removed by now, but that takes a record, and the disk may be full.
 		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code, NotMember: true}
 	}
-	if fetches {
+
+	if isFetch {
 		m.restoreTicket(e, r)
 	}
-	if m.needsImport(e, r.Group, r.Body, record) || m.needsComparison(e, r.Group, r.Body) && !e.wasReadFor(r) {
+	if m.needsImport(e, r.Group, r.Body, record) {
 		return m.routeImport(r, record)
 	}
+	if m.needsComparison(e, r.Group, r.Body) && !e.wasReadFor(r) {
+		return m.routeImport(r, record)
+	}
+
 	if m.describesUnimported(r.Group, r.Body, record) && r.ClientID != api.CommandClientID {
 		return Decision{Verdict: TryUpstream}
 	}
-	if r.Body.Key() == int16(kmsg.LeaveGroup) && !m.isUsed(r.Group) && m.isMirrored(r.Group) && m.mayImport(r.Group) {
-		return Decision{Verdict: RelayOnce} // an administrator removes a member that DescribeGroups has shown
+	if m.removesUpstreamMember(r) {
+		return Decision{Verdict: RelayOnce}
 	}
-	if fetches && m.needsPendingCheck(e, r.Group, fetch, record) {
+	if isFetch && m.needsPendingCheck(e, r.Group, fetch, record) {
 		return m.routePendingCheck(r, fetch, record)
 	}
+
+	// The claim starts now, because Observe does not see a join until it completes.
 	if intentOf(r.Body).joins() && (e == nil || !e.claim.isHeld()) {
-		m.track(r.Group) // Observe does not see a join until it completes
+		m.track(r.Group)
 	}
+
 	if until := m.joinsWaitUntil(r.Body); m.now.Before(until) {
-		d := m.WaitForMigration(m.now, r)
-		d.Until = earlier(d.Until, until)
-		return d
+		decision := m.WaitForMigration(m.now, r)
+		decision.Until = earlier(decision.Until, until)
+		return decision
 	}
 	return Decision{Verdict: Serve}
+}
+
+// removesUpstreamMember reports whether a request is a LeaveGroup for a mirrored group that the sidecars have never
+// served. An administrator sends that for a member that a relayed DescribeGroups has shown.
+func (m *Machine) removesUpstreamMember(r *Request) bool {
+	return r.Body.Key() == int16(kmsg.LeaveGroup) && !m.isUsed(r.Group) && m.isMirrored(r.Group) && m.mayImport(r.Group)
 }
 
 // describesUnimported reports whether req is a DescribeGroups request for a group that the sidecars have not imported.
@@ -207,6 +252,7 @@ func (m *Machine) describesUnimported(id string, req kmsg.Request, record import
 		m.mayImport(id)
 }
 
+// isMemberHeartbeat reports whether a request is a heartbeat, other than one with which a KIP-848 member joins.
 func isMemberHeartbeat(req kmsg.Request) bool {
 	return api.TraitsOf(req).Heartbeat && intentOf(req) == noIntent
 }
@@ -214,21 +260,25 @@ func isMemberHeartbeat(req kmsg.Request) bool {
 // WaitForMigration makes a request wait until its group's phase changes, or rejects it if it has waited too long.
 func (m *Machine) WaitForMigration(now time.Time, r *Request) Decision {
 	m.now = now
-	until := m.waitUntil(r)
-	if _, is := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); is {
-		if until = earlier(until, r.Wait.Since.Add(quirks.MaxHeartbeatWait)); !now.Before(until) {
-			// After COORDINATOR_LOAD_IN_PROGRESS librdkafka would retry within the first attempt's timeout.
-			return Decision{Verdict: Reject, Code: kerr.CoordinatorNotAvailable.Code}
-		}
+	until := m.beginWait(r)
+
+	_, isConsumerHeartbeat := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest)
+	if isConsumerHeartbeat {
+		until = earlier(until, r.Wait.Since.Add(quirks.MaxHeartbeatWait))
 	}
-	if !now.Before(until) {
-		return timeout(r.Body)
+
+	switch {
+	case now.Before(until):
+		return Decision{Verdict: Wait, Until: until}
+	case isConsumerHeartbeat:
+		// After COORDINATOR_LOAD_IN_PROGRESS librdkafka would retry within the first attempt's timeout.
+		return Decision{Verdict: Reject, Code: kerr.CoordinatorNotAvailable.Code}
 	}
-	return Decision{Verdict: Wait, Until: until}
+	return timeout(r.Body)
 }
 
-// waitUntil starts a request's wait, if it has not begun, and returns when it ends.
-func (m *Machine) waitUntil(r *Request) time.Time {
+// beginWait starts a request's wait, if it has not begun, and returns when it ends.
+func (m *Machine) beginWait(r *Request) time.Time {
 	r.Wait.Begin(m.now)
 	limit := m.cfg.RequestTimeout
 	if isMemberHeartbeat(r.Body) {
@@ -237,8 +287,8 @@ func (m *Machine) waitUntil(r *Request) time.Time {
 	return r.Wait.Since.Add(limit)
 }
 
-// ticket returns the request's place among commits and actions.
-func (m *Machine) ticket(r *Request) uint64 {
+// takeTicket gives a request its place among commits and actions, unless it has one, and returns it.
+func (m *Machine) takeTicket(r *Request) uint64 {
 	if r.Wait.Ticket == 0 {
 		r.Wait.Ticket = m.nextSequence()
 	}
@@ -247,174 +297,28 @@ func (m *Machine) ticket(r *Request) uint64 {
 
 // await makes a request wait for its group's next action, which becomes urgent.
 func (m *Machine) await(e *entry, r *Request, until time.Time) Decision {
-	m.ticket(r)
-	e.demand.until = later(e.demand.until, until)
+	m.takeTicket(r)
+	e.demand.extend(until)
 	m.advance(e)
 	return Decision{Verdict: Wait, Until: until}
-}
-
-// routeUpstreamOnly decides on a request from a member of a share or streams group. Their data cannot leave the
-// brokers, so the upstream cluster owns them in every mode. As in Kafka, an id belongs to one type at a time.
-func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision {
-	info := m.state.Info(r.Group)
-	switch {
-	case owner.Phase == Upstream, owner.Phase == Local && !info.Exists:
-		return Decision{Verdict: RelayOnce}
-	case owner.Phase != Local:
-	case info.Controlled: // the upstream cluster would not keep it paused
-		return timeout(r.Body)
-	case as == StreamsProtocol && info.Members > 0 && !m.hasHeardFromMember(r.Group):
-		d := timeout(r.Body) // on Kafka, their sessions might have expired while no sidecar was running
-		d.Reason, d.Problem = group.RejectGroupType, group.Problem{
-			Cause: "the group.id was in use by consumers, whose sessions have not expired yet",
-			Hint:  "if they have stopped, no action is needed: it joins after their session.timeout.ms",
-		}
-		return d
-	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
-		p := m.whyIDIsTaken(r.Group, as)
-		return Decision{Verdict: Reject, Code: kerr.GroupIDNotFound.Code, Reason: group.RejectGroupType, Problem: p}
-	case m.isActiveTransactional(r.Group) && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)):
-		return m.awaitOrTimeout(m.entryOf(r.Group), r) // the handover may be cancelled
-	case m.setOwner(m.entryOf(r.Group), Owner{Returning, as}): // an application continues with the new protocol
-		m.entryOf(r.Group).migration.clearFailure()
-		m.log(slog.LevelInfo, "migrating group to the upstream cluster", r.Group, "client", r.ClientID,
-			"why", "it is becoming a streams group, which only the upstream cluster can serve")
-	}
-	return m.WaitForMigration(m.now, r)
 }
 
 // hasHeardFromMember reports whether any of a group's members has renewed its session in this activation.
 func (m *Machine) hasHeardFromMember(id string) bool {
 	described, _ := m.state.Describe(id, m.cfg.Topics)
 	return slices.ContainsFunc(described.Members, func(member group.MemberDescription) bool {
-		return member.LastSeen.IsZero() || member.LastSeen.After(m.startedAt) // zero: it is waiting for a response
+		awaitsResponse := member.LastSeen.IsZero()
+		return awaitsResponse || member.LastSeen.After(m.startedAt)
 	})
 }
 
+// awaitOrTimeout is like await, but rejects a request that has waited too long.
 func (m *Machine) awaitOrTimeout(e *entry, r *Request) Decision {
-	if until := m.waitUntil(r); m.now.Before(until) {
+	until := m.beginWait(r)
+	if m.now.Before(until) {
 		return m.await(e, r, until)
 	}
+
 	m.advanceSoon(e)
 	return timeout(r.Body)
-}
-
-// usesAsConsumerGroup reports whether a request is one that members of share and streams groups never send.
-func usesAsConsumerGroup(req kmsg.Request) bool {
-	commit, commits := req.(*kmsg.OffsetCommitRequest)
-	return intentOf(req).joins() || commits && commit.MemberID == ""
-}
-
-// routeAfterDescribe decides on a consumer's request for a share or streams group, which may have been deleted.
-func (m *Machine) routeAfterDescribe(r *Request) Decision {
-	e, wanted := m.entryOf(r.Group), intentOf(r.Body)
-	g := e.obstacle.group
-	switch {
-	case e.demand.readEnd < m.ticket(r):
-		e.demand.intent = wanted
-		return m.awaitOrTimeout(e, r)
-	case g == nil || !g.ExcludesClassic(): // its record could not be deleted
-		return timeout(r.Body)
-	case wanted == toJoinClassic && g.isEmptyStreamsGroup() && m.Mode(e.id) >= MirrorOffsets:
-		m.relayFromNowOn(e, DirectMembers, g)
-	case wanted.joins():
-		return m.rejectOtherType(e, wanted, g)
-	}
-	return Decision{Verdict: Relay}
-}
-
-// Relayed reports the upstream cluster's response to a request with the verdict Relay or RelayOnce. For a join that it
-// has refused, g describes the group. Relayed returns Serve if the client may have the response, Wait if the request
-// must be routed again, or Reject.
-func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Response, g *UpstreamGroup) Decision {
-	m.now = now
-	owner, code := m.Owner(r.Group), api.FirstError(resp)
-	traits, joins := api.TraitsOf(r.Body), intentOf(r.Body).joins()
-	strategy := traits.Strategy
-	deletedGroup := r.Body.Key() == int16(kmsg.DeleteGroups) && (code == 0 || code == kerr.GroupIDNotFound.Code)
-	switch {
-	case strategy == api.Transaction && !m.relaysTransactions(r.Group, owner) && !m.entries[r.Group].isBlocked(),
-		strategy != api.Transaction && v == Relay && owner.Phase == Local,
-		v == Relay && owner.Phase == Claiming && traits.WritesOffsets && !deletedGroup,
-		// A client must get its new member id. Kafka waits for that member, and the router can remove it from the
-		// upstream group only when the client joins with the id.
-		joins && code != 0 && code != kerr.MemberIDRequired.Code && owner.Phase != Upstream:
-		return Decision{Verdict: Wait, Until: now} // the group was imported or adopted meanwhile, or is about to be
-	case g != nil && (g.OtherClaims > 0 || g.Holder != ""):
-		if g.Holder != "" {
-			g.Members = append(g.Members, g.Holder)
-		}
-		if owner.Phase == Local && !m.mayImport(r.Group) { // no Read would ever clear the obstacle
-			return rejectForOthers(otherSidecars, g, r.Body)
-		}
-		e := m.entryOf(r.Group)
-		e.obstacle.becomeBlocked(otherSidecars, g, now)
-		e.obstacle.noteAsked(now)
-		m.reportOthers(e)
-		m.advanceSoon(e)
-		return rejectForOthers(otherSidecars, g, r.Body)
-	case code == kerr.UnsupportedVersion.Code && intentOf(r.Body) == toJoinConsumer && m.Mode(r.Group) == MirrorOffsets:
-		return m.rejectUntilAdopted(r.Group, owner)
-	case code == kerr.UnsupportedVersion.Code && r.Body.Key() == int16(kmsg.ConsumerGroupHeartbeat) && !joins:
-		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code} // the member has expired in the sidecars
-	case joins && code == 0:
-		m.noteRelayedMember(r, owner)
-		m.relayedJoinSucceeded(r.Group)
-	case strategy == api.Transaction && code == 0 && owner.Phase == Local && !m.isUsed(r.Group):
-		m.recordUpstream(r.Group, Transactions)
-	case strategy == api.AsShare && code == 0:
-		m.recordUpstream(r.Group, ShareProtocol)
-	case strategy == api.AsStreams && code == 0:
-		m.recordUpstream(r.Group, StreamsProtocol)
-		m.relayedJoinSucceeded(r.Group)
-	case deletedGroup:
-		if owner.Phase.IsUpstream() && (owner.Reason != Requested || m.hasLocalTopicOffset(r.Group)) {
-			m.forgetGroup(r.Group)
-		}
-	}
-	return Decision{Verdict: Serve}
-}
-
-// relayedJoinSucceeded notes that no placeholder is in the group any more.
-func (m *Machine) relayedJoinSucceeded(id string) {
-	if e := m.entries[id]; e != nil && e.obstacle.kind == otherSidecars {
-		m.clearObstacle(e)
-		m.advanceSoon(e)
-	}
-}
-
-// recordUpstream records that the upstream cluster owns a group, once it has accepted a request that only it can
-// serve. So a mistyped group id leaves no record.
-func (m *Machine) recordUpstream(id string, reason Reason) {
-	if owner := (Owner{Upstream, reason}); StoredOwner(m.state, id) != owner {
-		m.setOwner(m.entryOf(id), owner)
-	}
-}
-
-// PinUpstream is called before a relayed group commits in the local offsets topic. The mode Passthrough alone keeps a
-// group upstream only while it has no local offsets. PinUpstream reports false if the disk is full.
-func (m *Machine) PinUpstream(now time.Time, id string) bool {
-	m.now = now
-	owner := m.Owner(id)
-	return owner.Phase != Upstream || owner == StoredOwner(m.state, id) || m.setOwner(m.entryOf(id), owner)
-}
-
-// whyIDIsTaken explains why a share or streams member cannot use the id of a local group. Only a streams member can
-// keep the id and the offsets, once the group is empty.
-func (m *Machine) whyIDIsTaken(id string, as Reason) group.Problem {
-	if as != StreamsProtocol {
-		return group.Problem{
-			Cause: "the group.id belongs to a consumer group",
-			Hint:  "choose another group.id, or delete the consumer group if it is no longer needed",
-		}
-	}
-	if p := m.whyOffsetsStayLocal(id); p != nil {
-		p.Cause = "the group's offsets cannot migrate to the upstream cluster: " + p.Cause
-		p.Hint = cmp.Or(p.Hint, "choose another group.id")
-		return *p
-	}
-	return group.Problem{
-		Cause: "the group.id is in use by consumers, or their sessions have not expired yet",
-		Hint:  "stop them and wait until the group is empty, or choose another group.id",
-	}
 }

@@ -77,7 +77,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	}
 
 	// A KIP-848 join is a heartbeat, so its error must arrive before librdkafka gives up on it.
-	until := m.waitUntil(r)
+	until := m.beginWait(r)
 	if wanted == toJoinConsumer && e.obstacle.hasClassicReaders() {
 		until = earlier(until, r.Wait.Since.Add(quirks.MaxHeartbeatWait))
 	}

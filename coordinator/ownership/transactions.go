@@ -45,24 +45,24 @@ func (c *Config) WhyPrivate(id string) *group.Problem {
 
 // whyOffsetsStayLocal returns the reason if a local group's offsets cannot live upstream, or nil.
 func (m *Machine) whyOffsetsStayLocal(id string) *group.Problem {
-	e, err := m.entries[id], error(nil)
-	switch private := m.cfg.WhyPrivate(id); {
-	case private != nil:
+	if private := m.cfg.WhyPrivate(id); private != nil {
 		return private
+	}
+
+	e := m.entries[id]
+	switch {
 	case m.isReserved(id):
-		err = errReservedGroup
+		return &group.Problem{Cause: errReservedGroup.Error()}
 	case len(id) > maxImportedID && m.isUsed(id):
-		err = fmt.Errorf("the group id is longer than %d bytes", maxImportedID)
+		return &group.Problem{Cause: fmt.Sprintf("the group id is longer than %d bytes", maxImportedID)}
 	case e == nil:
 		return nil
 	case m.isDenied(e):
 		return &group.Problem{Cause: fmt.Sprintf("%s (%v)", cannotRead, e.obstacle.err), Hint: HintFor(e.obstacle.err)}
 	case isTopicDenied(e.migration.failure) && m.now.Sub(e.migration.failedAt) < DeniedFor:
-		err = e.migration.failure
-	default:
-		return nil
+		return &group.Problem{Cause: e.migration.failure.Error()}
 	}
-	return &group.Problem{Cause: err.Error()}
+	return nil
 }
 
 // RejectTransaction returns the decision for a transactional commit that cannot be relayed.
@@ -81,66 +81,102 @@ func (m *Machine) isActiveTransactional(id string) bool {
 	return !record.isReleased() || m.state.Info(id).InUse
 }
 
-// relaysTransactions reports whether a transactional commit is relayed as it is.
+// relaysTransactions reports whether a transactional commit is relayed as it is, because the group's members, if it
+// has any, are upstream.
 func (m *Machine) relaysTransactions(id string, owner Owner) bool {
-	return owner.Phase == Upstream || owner.Phase == Adopting || owner.Phase == Local && !m.isUsed(id)
+	if owner.Phase == Local {
+		return !m.isUsed(id)
+	}
+	return owner.Phase == Upstream || owner.Phase == Adopting
 }
 
+// routeTransaction decides on a TxnOffsetCommit. The first valid one makes a local group transactional.
 func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
 	req := r.Body.(*kmsg.TxnOffsetCommitRequest)
-	isLocal := func(t kmsg.TxnOffsetCommitRequestTopic) bool { return m.isLocalTopic(m.topicName(t.Topic, t.TopicID)) }
-	switch {
-	case r.Group == "":
-		return Decision{Verdict: Reject, Code: kerr.InvalidGroupID.Code}
-	case slices.ContainsFunc(req.Topics, isLocal):
-		return RejectTransaction(NoTransactions, group.Problem{
-			Cause: "some are offsets of " + group.OffsetsTopic +
-				", which is served by the sidecars, not the upstream cluster",
-			Hint: "commit those outside the transaction",
-		})
-	case !owner.Phase.IsUpstream() && !owner.Transactional() && m.whyOffsetsStayLocal(r.Group) != nil:
-		code := NoTransactions
-		if m.cfg.WhyPrivate(r.Group) == nil && m.lacksACL(m.entries[r.Group]) {
-			code = kerr.GroupAuthorizationFailed.Code // as on Kafka, the producer can abort and try again
-		}
-		return RejectTransaction(code, *m.whyOffsetsStayLocal(r.Group))
-	case m.relaysTransactions(r.Group, owner):
+	if refusal, isRefused := m.refusalOfTransaction(r.Group, req, owner); isRefused {
+		return refusal
+	}
+	if m.relaysTransactions(r.Group, owner) {
 		return Decision{Verdict: Relay}
-	case owner.Phase != Local && owner.Phase != Returning, owner.Reason.upstreamOnly():
+	}
+
+	servesMembers := owner.Phase == Local || owner.Phase == Returning
+	if !servesMembers || owner.Reason.upstreamOnly() {
 		return m.WaitForMigration(m.now, r)
 	}
+
+	// Until an empty group has been read again, the sender may be one of its members upstream.
 	record := m.importOf(r.Group)
 	knowsMembers := m.isCurrent(r.Group, record) || m.state.Info(r.Group).InUse
 	if code := m.state.CheckMember(req, m.cfg.Topics); code != 0 && knowsMembers {
 		return Decision{Verdict: Reject, Code: code, NotMember: true}
 	}
-	if !owner.Transactional() && !m.becomeTransactional(m.entryOf(r.Group), owner, r.ClientID) {
-		return timeout(r.Body)
+
+	if !owner.Transactional() {
+		stored := m.becomeTransactional(m.entryOf(r.Group), owner, r.ClientID)
+		if !stored {
+			return timeout(r.Body)
+		}
 	}
 	return m.routeUpstreamOffsets(r, record)
 }
 
+// refusalOfTransaction returns the error for a transactional commit whose offsets cannot be stored upstream, or false.
+func (m *Machine) refusalOfTransaction(id string, req *kmsg.TxnOffsetCommitRequest, owner Owner) (Decision, bool) {
+	if id == "" {
+		return Decision{Verdict: Reject, Code: kerr.InvalidGroupID.Code}, true
+	}
+
+	isLocal := func(t kmsg.TxnOffsetCommitRequestTopic) bool { return m.isLocalTopic(m.topicName(t.Topic, t.TopicID)) }
+	if slices.ContainsFunc(req.Topics, isLocal) {
+		return RejectTransaction(NoTransactions, group.Problem{
+			Cause: "some are offsets of " + group.OffsetsTopic +
+				", which is served by the sidecars, not the upstream cluster",
+			Hint: "commit those outside the transaction",
+		}), true
+	}
+
+	// The offsets of these groups live upstream already.
+	if owner.Phase.IsUpstream() || owner.Transactional() {
+		return Decision{}, false
+	}
+
+	problem := m.whyOffsetsStayLocal(id)
+	switch {
+	case problem == nil:
+		return Decision{}, false
+	case m.cfg.WhyPrivate(id) == nil && m.lacksACL(m.entries[id]):
+		// As on Kafka, the producer can abort, and try again once the ACL is granted.
+		return RejectTransaction(kerr.GroupAuthorizationFailed.Code, *problem), true
+	}
+	return RejectTransaction(NoTransactions, *problem), true
+}
+
 // becomeTransactional moves a group's offsets upstream. It reports false if the disk is full.
 func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool {
-	upToDate := m.isMirrored(e.id) && e.sync.phase == known && !e.sync.isBehind()
-	if owner.Reason == DirectMembers {
-		owner.Reason = TransactionsAndMembers
-	} else {
-		owner.Reason = Transactions
-	}
+	wasUpToDate := m.isMirrored(e.id) && e.sync.isUpToDate()
 	m.advanceSoon(e)
-	if !m.edit(func(ed group.Editor) { putOwner(ed, e.id, owner) }) {
+
+	next := Owner{owner.Phase, Transactions}
+	if owner.Reason == DirectMembers {
+		next.Reason = TransactionsAndMembers
+	}
+	if !m.edit(func(ed group.Editor) { putOwner(ed, e.id, next) }) {
 		return false
 	}
-	e.sync.transactions.noneAccepted = true
-	if upToDate { // writing them again might have to wait for the placeholder to join
+	e.sync.transactions.awaitFirstCommit()
+
+	// Every commit must become a copy. Those that are upstream already do so at once, because writing them again might
+	// have to wait for the placeholder to join. The others become copies when they are written.
+	if wasUpToDate {
 		m.markWritten(e, slices.Collect(m.state.Offsets(e.id, m.cfg.Topics)))
 	}
 	for o := range m.state.Offsets(e.id, m.cfg.Topics) {
-		if !o.Imported { // writing it makes it a copy
+		if !o.Imported {
 			m.addChange(e, o.Partition, change{})
 		}
 	}
+
 	m.log(slog.LevelInfo, "group commits in transactions, its offsets now live in the upstream cluster", e.id,
 		"client", client)
 	return true
@@ -148,34 +184,60 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 
 // routeUpstreamOffsets decides on a fetch or a transactional commit for a transactional group.
 func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision {
-	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
-	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
-	switch {
-	case m.isDenied(e) && api.IsDenied(e.obstacle.err):
-		return Decision{Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code}
-	case m.isDenied(e):
-		return timeout(r.Body)
-	case !commits && record.isReleased(): // a fetch needs no import
-	case e.isBlocked() && e.demand.readEnd > m.ticket(r):
-		m.advanceSoon(e)
-		if e.obstacle.kind != otherSidecars {
-			return Decision{Verdict: RelayOnce}
+	e := m.entryOf(r.Group)
+	isCommit := api.TraitsOf(r.Body).Commits
+
+	// The local copies may be outdated, so a denied group cannot fall back on them.
+	if m.isDenied(e) {
+		if api.IsDenied(e.obstacle.err) {
+			return Decision{Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code}
 		}
-		return rejectForOthers(e.obstacle.kind, e.obstacle.group, r.Body)
-	case !current:
-		e.demand.intent = max(e.demand.intent, toCommit)
+		return timeout(r.Body)
+	}
+
+	// A released group has nothing to write first, and a fetch needs no claim.
+	if !isCommit && record.isReleased() {
+		return m.relayOffsets(e, r)
+	}
+
+	// A Read has found others while the request waited. If they are consumers, Kafka checks the member itself.
+	if e.isBlocked() && e.demand.readEnd > m.takeTicket(r) {
+		m.advanceSoon(e)
+		if e.obstacle.kind == otherSidecars {
+			return rejectForOthers(e.obstacle.kind, e.obstacle.group, r.Body)
+		}
+		return Decision{Verdict: RelayOnce}
+	}
+
+	if !m.isCurrent(e.id, record) && !m.wasJustImported(e) {
+		e.demand.ask(max(e.demand.intent, toCommit))
 		return m.awaitOrTimeout(e, r)
-	case !m.isFlushed(e, m.ticket(r)), e.claim.hadGap && e.claim.phase == granted:
+	}
+
+	// Earlier plain commits must arrive first. While the placeholder is joining, others can still change the offsets.
+	ticket := m.takeTicket(r)
+	isBeingClaimed := e.claim.hadGap && e.claim.phase == granted
+	if !m.isFlushed(e, ticket) || isBeingClaimed {
 		return m.awaitOrTimeout(e, r)
-	case commits && !m.mayCommit(e):
-		if !m.state.Info(e.id).Exists { // only a group that exists is claimed
+	}
+
+	if isCommit && !m.mayCommit(e) {
+		// Only a group that exists is claimed, so it is created as if the commit had succeeded.
+		if !m.state.Info(e.id).Exists {
 			m.addMissingOffsets(e, api.ErrorResponse(r.Body, 0).(*kmsg.TxnOffsetCommitResponse))
 		}
 		return m.awaitOrTimeout(e, r)
 	}
-	if e.dueAt.IsZero() && e.action == nil {
+	return m.relayOffsets(e, r)
+}
+
+// relayOffsets lets a request go upstream if its sender is a valid member. Kafka cannot check that, because it knows
+// only the placeholder.
+func (m *Machine) relayOffsets(e *entry, r *Request) Decision {
+	if !e.willAdvance() {
 		m.advanceSoon(e)
 	}
+
 	if code := m.state.CheckMember(r.Body, m.cfg.Topics); code != 0 {
 		return Decision{Verdict: Reject, Code: code, NotMember: true}
 	}
@@ -193,13 +255,17 @@ func (m *Machine) addsTransactionalMember(id string, req kmsg.Request) bool {
 // isFlushed reports whether the upstream cluster has all commits and deletions from before the given sequence number.
 // Offsets that it rejects for good do not count.
 func (m *Machine) isFlushed(e *entry, sequence uint64) bool {
-	s, deletes := &e.sync, m.importOf(e.id).state == deleting
+	isDeleting := m.importOf(e.id).state == deleting
 	if !m.state.Info(e.id).Exists {
-		return !deletes
+		return !isDeleting
 	}
-	written := s.phase == known && !e.sync.hasChangesBefore(sequence) && !deletes
-	rejected := s.rejected != nil && s.batch == nil && s.batchSequence > sequence
-	return written || rejected
+
+	s := &e.sync
+	allWritten := s.phase == known && !s.hasChangesBefore(sequence) && !isDeleting
+
+	// A whole batch that began later has written all that can be written.
+	restRejected := s.rejected != nil && !s.hasBatch() && s.batchSequence > sequence
+	return allWritten || restRejected
 }
 
 // hasCurrentCopies is like isFlushed, but also requires the outcome of all transactions to be known locally.
@@ -207,7 +273,8 @@ func (m *Machine) hasCurrentCopies(e *entry, sequence uint64) bool {
 	return m.isFlushed(e, sequence) && !e.sync.transactions.uncopied
 }
 
-// mayCommit reports whether a transactional commit may be sent now.
+// mayCommit reports whether a transactional commit may be sent now: the group has been compared under its claim, and no
+// action is changing the member id or generation with which the commit is sent.
 func (m *Machine) mayCommit(e *entry) bool {
 	return e.claim.hasKeptOthersOut() && !e.isRunning(Join) && !e.isRunning(Leave)
 }
@@ -217,34 +284,47 @@ func (m *Machine) mayCommit(e *entry) bool {
 // request must be routed again, or Reject.
 func (m *Machine) Committed(now time.Time, r *Request, as Claim, resp *kmsg.TxnOffsetCommitResponse) Decision {
 	m.now = now
-	req, e := r.Body.(*kmsg.TxnOffsetCommitRequest), m.entryOf(r.Group)
-	if e.dueAt.IsZero() && e.action == nil {
+	req := r.Body.(*kmsg.TxnOffsetCommitRequest)
+	e := m.entryOf(r.Group)
+	if !e.willAdvance() {
 		m.advanceSoon(e)
 	}
-	sameClaim := as == e.claim.member && !e.isRunning(Join)
-	if resp == nil || api.HasError(resp, 0) {
-		e.sync.transactions.noneAccepted = false
-	}
+
+	// The commit may still arrive. A new member id keeps it out of the producer's next transaction.
 	if resp == nil {
+		e.sync.transactions.notePossibleCommit()
 		if as.MemberID == e.claim.member.MemberID {
 			m.loseClaim(e)
 			m.advanceSoon(e)
 		}
 		return timeout(req)
 	}
+
+	anyAccepted := api.HasError(resp, 0)
+	if anyAccepted {
+		e.sync.transactions.notePossibleCommit()
+	}
+
+	// Such an error is about the placeholder, not the client. It is to be expected if the placeholder has rejoined.
 	if err := kerr.ErrorForCode(api.FirstError(resp)); IsNotMember(err) {
-		if sameClaim {
+		if as == e.claim.member && !e.isRunning(Join) {
 			m.claimRejected(e, err)
 		}
 		return m.routeAgain(r)
 	}
-	if api.HasError(resp, 0) && m.Owner(e.id) == (Owner{}) {
+
+	// The group has stopped being transactional meanwhile, so its fetches would miss this commit.
+	owner := m.Owner(e.id)
+	if anyAccepted && owner.isPlainLocal() {
 		return m.routeAgain(r)
 	}
+
+	// If the member has lost its partitions meanwhile, their next owner may have fetched already, so it must abort.
 	if code := m.state.CheckMember(req, m.cfg.Topics); code != 0 {
 		return Decision{Verdict: Reject, Code: code, NotMember: true}
 	}
-	if m.Owner(e.id).Transactional() {
+
+	if owner.Transactional() {
 		m.noteTransaction(e, req.MemberID)
 		if !m.addMissingOffsets(e, resp) {
 			return timeout(req)
@@ -255,21 +335,22 @@ func (m *Machine) Committed(now time.Time, r *Request, as Claim, resp *kmsg.TxnO
 
 // routeAgain repeats a request at once, unless it has waited too long.
 func (m *Machine) routeAgain(r *Request) Decision {
-	if !m.now.Before(m.waitUntil(r)) {
+	if !m.now.Before(m.beginWait(r)) {
 		return timeout(r.Body)
 	}
 	return Decision{Verdict: Wait, Until: m.now}
 }
 
-// noteTransaction schedules a copy of a transaction's outcome.
+// noteTransaction counts a transactional commit as a use of the group, and schedules a copy of its outcome.
 func (m *Machine) noteTransaction(e *entry, member string) {
-	s := &e.sync
-	e.usage.touch(m.now)
-	if !s.transactions.uncopied && m.lifecycle != releasing {
-		s.transactions.uncopied, s.transactions.copyAt = true, later(s.transactions.copyAt, m.now.Add(min(m.cfg.MirrorEvery, time.Second)))
-		m.advanceAt(e, s.transactions.copyAt)
+	transactions := &e.sync.transactions
+	transactions.noteCommit(m.now)
+	if !transactions.uncopied && m.lifecycle != releasing {
+		transactions.scheduleCopy(m.now.Add(min(m.cfg.MirrorEvery, time.Second)))
+		m.advanceAt(e, transactions.copyAt)
 	}
-	s.transactions.lastCommitAt = m.now
+
+	e.usage.touch(m.now)
 	m.edit(func(ed group.Editor) { ed.Touch(e.id, member) })
 }
 
@@ -279,15 +360,22 @@ func (m *Machine) addMissingOffsets(e *entry, resp *kmsg.TxnOffsetCommitResponse
 	var missing []group.Offset
 	for _, t := range resp.Topics {
 		name := m.topicName(t.Topic, t.TopicID)
-		for _, p := range t.Partitions {
-			o := group.Offset{Partition: group.Partition{Topic: name, Index: p.Partition}, Offset: -1, LeaderEpoch: -1}
-			if _, ok := m.state.Offset(e.id, o.Partition, m.cfg.Topics); !ok && p.ErrorCode == 0 && name != "" {
-				o.TopicID, _, _ = m.cfg.Topics.Topic(name)
-				missing = append(missing, o)
+		for _, result := range t.Partitions {
+			p := group.Partition{Topic: name, Index: result.Partition}
+			_, exists := m.state.Offset(e.id, p, m.cfg.Topics)
+			if exists || result.ErrorCode != 0 || name == "" {
+				continue
 			}
+
+			topicID, _, _ := m.cfg.Topics.Topic(name)
+			missing = append(missing, group.Offset{Partition: p, TopicID: topicID, Offset: none, LeaderEpoch: -1})
 		}
 	}
-	return len(missing) == 0 || m.edit(func(ed group.Editor) {
+	if len(missing) == 0 {
+		return true
+	}
+
+	return m.edit(func(ed group.Editor) {
 		for _, o := range missing {
 			ed.Import(e.id, o)
 		}
