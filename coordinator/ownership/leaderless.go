@@ -68,7 +68,7 @@ func (m *Machine) hasUncheckedRewinds(id string) bool {
 
 // rewindCheckIsDue reports whether a group must be read again, in case its partitions have a leader by now.
 func (m *Machine) rewindCheckIsDue(e *entry) bool {
-	if !m.hasUncheckedRewinds(e.id) || m.lifecycle != running || e.sync.batch != nil {
+	if !m.hasUncheckedRewinds(e.id) || m.lifecycle != running || e.sync.hasBatch() {
 		return false
 	}
 	return m.dueOrRevisit(e, e.sync.readAt.Add(rewindCheckInterval))

@@ -295,7 +295,11 @@ func (m *Machine) forceEdit(f func(group.Editor)) {
 func (m *Machine) wake(id string) { m.out.Wake = append(m.out.Wake, id) }
 
 func (m *Machine) log(level slog.Level, message, id string, fields ...any) {
-	m.out.Logs = append(m.out.Logs, Log{level, message, append([]any{"group", id}, fields...)})
+	m.logWithoutGroup(level, message, append([]any{"group", id}, fields...)...)
+}
+
+func (m *Machine) logWithoutGroup(level slog.Level, message string, fields ...any) {
+	m.out.Logs = append(m.out.Logs, Log{Level: level, Message: message, Fields: fields})
 }
 
 // Owner returns who coordinates a group: according to its record, or else to the configuration.

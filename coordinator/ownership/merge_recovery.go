@@ -49,7 +49,9 @@ func (mg *merge) moveToLogStart(o group.Offset, start int64) {
 
 // checkRewinds settles the unchecked rewinds of the partitions that have a leader again.
 func (mg *merge) checkRewinds() {
-	m, id := mg.machine, mg.entry.id
+	m := mg.machine
+	id := mg.entry.id
+
 	for _, p := range mg.unchecked.partitions() {
 		local, exists := m.state.Offset(id, p, m.cfg.Topics)
 		isDeleted := !exists || local.Replaced || m.isUnknownTopic(p.Topic)
@@ -57,6 +59,7 @@ func (mg *merge) checkRewinds() {
 
 		switch {
 		case isDeleted:
+			// There is no offset left to correct.
 		case m.Owner(id).Transactional():
 			// Going back would process records in a second transaction.
 		case m.now.Sub(time.UnixMilli(m.lastRecovery().at)) >= rewindCheckWindow:

@@ -2,6 +2,7 @@ package ownership
 
 import (
 	"slices"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -46,7 +47,8 @@ func (m *Modes) Any() bool { return m.atLeast(ImportOffsets) }
 
 // AnyPrivate reports whether any group may have a mode that does not mirror.
 func (m *Modes) AnyPrivate() bool {
-	return m.Other < MirrorOffsets || slices.ContainsFunc(m.Rules, func(r ModeRule) bool { return r.Mode < MirrorOffsets })
+	isPrivate := func(r ModeRule) bool { return r.Mode < MirrorOffsets }
+	return m.Other < MirrorOffsets || slices.ContainsFunc(m.Rules, isPrivate)
 }
 
 func (m *Modes) atLeast(mode Mode) bool {
@@ -55,28 +57,35 @@ func (m *Modes) atLeast(mode Mode) bool {
 
 // Matches reports whether text matches a pattern in which * stands for any text and ? for one character.
 func Matches(pattern, text string) bool {
-	star, from := -1, 0 // where to continue if the text after the last * does not fit
-	p, t := 0, 0
-	for t < len(text) {
+	var patternAt, textAt int
+
+	// The last * so far, and the end of the text that it stands for.
+	lastStar := -1
+	starEnd := 0
+
+	for textAt < len(text) {
+		hasPattern := patternAt < len(pattern)
 		switch {
-		case p < len(pattern) && pattern[p] == '*':
-			star, from = p, t
-			p++
-		case p < len(pattern) && pattern[p] == '?':
-			p, t = p+1, afterCharacter(text, t)
-		case p < len(pattern) && pattern[p] == text[t]:
-			p, t = p+1, t+1
-		case star >= 0:
-			from = afterCharacter(text, from)
-			p, t = star+1, from
+		case hasPattern && pattern[patternAt] == '*':
+			lastStar = patternAt
+			starEnd = textAt
+			patternAt++
+		case hasPattern && pattern[patternAt] == '?':
+			patternAt++
+			textAt = afterCharacter(text, textAt)
+		case hasPattern && pattern[patternAt] == text[textAt]:
+			patternAt++
+			textAt++
+		case lastStar >= 0:
+			// What follows the * does not fit, so the * takes one more character.
+			starEnd = afterCharacter(text, starEnd)
+			patternAt = lastStar + 1
+			textAt = starEnd
 		default:
 			return false
 		}
 	}
-	for p < len(pattern) && pattern[p] == '*' {
-		p++
-	}
-	return p == len(pattern)
+	return strings.TrimLeft(pattern[patternAt:], "*") == ""
 }
 
 func afterCharacter(text string, at int) int {

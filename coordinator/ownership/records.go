@@ -140,9 +140,12 @@ const (
 	idle                           // like released, for an unused group whose upstream offsets are kept from expiring
 )
 
-// storedStates are the values that a record has in place of the number of offsets found upstream. Older versions also
-// wrote -3, which is read as imported.
-var storedStates = [...]int32{released: -1, idle: -1, deleting: -2, stale: -4}
+// In every state but imported, a record has one of these in place of the number of offsets found upstream.
+const (
+	storedReleased = -1 // also for idle
+	storedDeleting = -2
+	storedStale    = -4
+)
 
 // idleSuffix follows the cluster id of an idle group. A version that does not know it sees a released group.
 const idleSuffix = "\x00"
@@ -173,38 +176,53 @@ func (r importRecord) with(state importState, at int64) importRecord {
 	return importRecord{state: state, at: at, cluster: r.cluster}
 }
 
+// decodeImport parses an import record. A missing or unreadable one means notImported.
 func decodeImport(value []byte) importRecord {
 	fields, ok := fieldsOf(value, 12)
 	if !ok {
 		return importRecord{}
 	}
-	r := importRecord{state: imported, at: int64(binary.BigEndian.Uint64(fields))}
-	cluster, isIdle := bytes.CutSuffix(fields[12:], []byte(idleSuffix))
+
+	at := int64(binary.BigEndian.Uint64(fields))
 	count := int32(binary.BigEndian.Uint32(fields[8:]))
-	r.cluster, r.found = cluster, max(count, 0)
-	for state := deleting; count < 0 && state <= released; state++ {
-		if storedStates[state] == count {
-			r.state = state
-		}
-	}
-	if count < 0 && r.state == imported { // the number is unknown, and 0 would mean that there were none
-		r.found = 1
-	}
-	if r.state == released && isIdle {
+	cluster, isIdle := bytes.CutSuffix(fields[12:], []byte(idleSuffix))
+
+	r := importRecord{state: imported, at: at, cluster: cluster}
+	switch {
+	case count >= 0:
+		r.found = count
+	case count == storedReleased && isIdle:
 		r.state = idle
+	case count == storedReleased:
+		r.state = released
+	case count == storedDeleting:
+		r.state = deleting
+	case count == storedStale:
+		r.state = stale
+	default:
+		// Older versions also wrote -3. The number is unknown, and 0 would mean that there were none.
+		r.found = 1
 	}
 	return r
 }
 
+// encode returns the value of the import record, or nil if there is none.
 func (r importRecord) encode() []byte {
-	if r.state == notImported {
+	count := r.found
+	switch r.state {
+	case notImported:
 		return nil
+	case released, idle:
+		count = storedReleased
+	case deleting:
+		count = storedDeleting
+	case stale:
+		count = storedStale
 	}
-	if r.state != imported {
-		r.found = storedStates[r.state]
-	}
+
 	value := binary.BigEndian.AppendUint64(newValue(), uint64(r.at))
-	value = append(binary.BigEndian.AppendUint32(value, uint32(r.found)), r.cluster...)
+	value = binary.BigEndian.AppendUint32(value, uint32(count))
+	value = append(value, r.cluster...)
 	if r.state == idle {
 		value = append(value, idleSuffix...)
 	}

@@ -2,14 +2,11 @@ package ownership
 
 import (
 	"cmp"
-	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 const (
@@ -62,8 +59,10 @@ type protection struct {
 
 // Status returns the summary of all groups. It takes constant time.
 func (m *Machine) Status() Status {
-	m.status.Tracked, m.status.Claimed = len(m.entries), m.claims.inPhase[held]
-	return m.status
+	status := m.status
+	status.Tracked = len(m.entries)
+	status.Claimed = m.claims.inPhase[held]
+	return status
 }
 
 // IsUnprotected reports whether a group has members but no claim.
@@ -74,43 +73,58 @@ func (m *Machine) IsUnprotected(id string) bool {
 
 // updateStatus updates the Health. It returns how many groups are unused and about to be released.
 func (m *Machine) updateStatus() (dormant int) {
-	var h Health
+	var health Health
 	var unprotected []Unprotected
 	for _, e := range m.entries {
-		switch o := &e.obstacle; {
-		case o.isReportedAsBlocked():
-			h.Blocked++
-		case o.kind == denied && o.denial == probation && !m.isUsed(e.id): // a Read succeeded, and no Write will follow
-		case o.kind == denied && api.NeedsLogin(o.err):
-			h.NoLogin++
-		case o.kind == denied && api.IsDenied(o.err):
-			h.Denied++
-		case o.kind == denied:
-			h.Kept++
-		case m.isWaiting(e) && m.canServeFromLocalOffsets(e.id):
-			h.ServedWithoutImport++
-		case m.isWaiting(e):
-			h.Waiting++
-		}
+		m.countObstacle(&health, e)
+		health.Lag = max(health.Lag, e.sync.behind.length(m.now))
+
+		// A group that is stuck does not count as dormant, or such groups could keep the backlog from moving.
 		if e.obstacle.trouble != "" {
-			h.Troubled++
+			health.Troubled++
 		} else if e.usage.phase != inUse && !e.obstacle.isLasting() {
 			dormant++
 		}
-		h.Lag = max(h.Lag, e.sync.behind.length(m.now))
-		if e.protection.whyMissing = m.whyUnprotected(e); e.protection.whyMissing != "" {
-			unprotected = append(unprotected, Unprotected{e.id, e.protection.whyMissing})
+
+		m.updateProtection(e)
+		if why := e.protection.whyMissing; why != "" {
+			unprotected = append(unprotected, Unprotected{Group: e.id, Why: why})
 		}
 	}
+
 	slices.SortFunc(unprotected, func(a, b Unprotected) int { return cmp.Compare(a.Group, b.Group) })
-	h.Unprotected = len(unprotected)
-	h.SomeUnprotected = slices.Clone(unprotected[:min(h.Unprotected, maxListedGroups)])
-	m.status.Health = h
-	m.logOverLimit(slices.DeleteFunc(unprotected, func(u Unprotected) bool { return u.Why != ClaimLimitReached }))
+	health.Unprotected = len(unprotected)
+	health.SomeUnprotected = slices.Clone(unprotected[:min(len(unprotected), maxListedGroups)])
+	m.status.Health = health
+
+	beyondLimit := slices.DeleteFunc(unprotected, func(u Unprotected) bool { return u.Why != ClaimLimitReached })
+	m.logOverLimit(beyondLimit)
 	return dormant
 }
 
-func (m *Machine) isWaiting(e *entry) bool {
+// countObstacle adds a group to the count for its obstacle, if it has one that needs attention.
+func (m *Machine) countObstacle(health *Health, e *entry) {
+	o := &e.obstacle
+	switch {
+	case o.isReportedAsBlocked():
+		health.Blocked++
+	case o.kind == denied && o.denial == probation && !m.isUsed(e.id):
+		// A Read has succeeded, and no Write will follow that could end the probation.
+	case o.kind == denied && api.NeedsLogin(o.err):
+		health.NoLogin++
+	case o.kind == denied && api.IsDenied(o.err):
+		health.Denied++
+	case o.kind == denied:
+		health.Kept++
+	case m.isImportFailing(e) && m.canServeFromLocalOffsets(e.id):
+		health.ServedWithoutImport++
+	case m.isImportFailing(e):
+		health.Waiting++
+	}
+}
+
+// isImportFailing reports whether a group's import has failed for long enough to be logged, and has done so recently.
+func (m *Machine) isImportFailing(e *entry) bool {
 	o := &e.obstacle
 	return !o.isLasting() && o.reported && o.err != nil && m.now.Sub(o.last) < ErrorGap
 }
@@ -128,25 +142,31 @@ func (m *Machine) lacksClaim(e *entry) bool {
 	return m.state.Info(e.id).InUse && !m.Owner(e.id).Phase.IsUpstream()
 }
 
-// whyUnprotected returns why a group with members has no claim, or "" if it needs none or is about to get it.
-func (m *Machine) whyUnprotected(e *entry) string {
-	c := &e.claim
-	if c.isHeld() || m.lifecycle == releasing || !m.state.Info(e.id).InUse || m.Owner(e.id).Phase.IsUpstream() {
-		e.protection.missing.end()
-		return ""
+func (m *Machine) updateProtection(e *entry) {
+	if !m.lacksClaim(e) {
+		e.protection = protection{}
+		return
 	}
+
 	e.protection.missing.begin(m.now)
-	switch err := cmp.Or(c.rejection, e.retry.err); {
+	e.protection.whyMissing = m.whyUnprotected(e)
+}
+
+// whyUnprotected returns why a group with members has no claim, or "" if it may be about to get it.
+func (m *Machine) whyUnprotected(e *entry) string {
+	switch {
 	case e.obstacle.kind == denied:
 		return "the upstream cluster denies the sidecars access: " + e.obstacle.err.Error()
-	case c.phase == queued && m.atClaimLimit(withMembers):
+	case e.claim.phase == queued && m.atClaimLimit(withMembers):
 		return ClaimLimitReached
 	case e.protection.missing.length(m.now) < unprotectedAfter:
 		return ""
 	case e.obstacle.trouble != "":
 		return e.obstacle.trouble
-	case err != nil:
-		return err.Error()
+	case e.claim.rejection != nil:
+		return e.claim.rejection.Error()
+	case e.retry.err != nil:
+		return e.retry.err.Error()
 	}
 	return "its claim is pending"
 }
@@ -169,102 +189,18 @@ func (m *Machine) logOverLimit(all []Unprotected) {
 					"and read the same partitions")
 		}
 	}
-	switch {
-	case len(all) > MaxLoggedGroups && len(all) > 2*logged.count:
+
+	// Further groups are only counted, each time that their number has doubled.
+	if len(all) > MaxLoggedGroups && len(all) > 2*logged.count {
 		logged.count = len(all)
-		m.out.Logs = append(m.out.Logs, Log{slog.LevelError, "claim limit reached, more groups are unprotected",
-			[]any{"groups", len(all), "hint", "'offset-sidecar status' and /metrics list them"}})
-	case len(all) == 0 && len(logged.named) > 0:
+		m.logWithoutGroup(slog.LevelError, "claim limit reached, more groups are unprotected",
+			"groups", len(all), "hint", "'offset-sidecar status' and /metrics list them")
+	}
+
+	if len(all) == 0 && len(logged.named) > 0 {
 		*logged = overLimit{}
-		m.out.Logs = append(m.out.Logs, Log{slog.LevelInfo, "claim limit no longer leaves groups unprotected", nil})
+		m.logWithoutGroup(slog.LevelInfo, "claim limit no longer leaves groups unprotected")
 	}
-}
-
-// Conflict is what keeps the sidecars from sharing a group with the upstream cluster.
-type Conflict struct {
-	Denied   bool   `json:"denied"`              // the sidecars lack ACLs for it
-	NoLogin  bool   `json:"no_login,omitempty"`  // it is denied because the sidecar has no upstream login
-	Occupied bool   `json:"occupied"`            // it has members upstream, so the sidecars do not serve it
-	Held     bool   `json:"held"`                // those are other sidecars
-	HeldBy   string `json:"held_by,omitempty"`   // the one that holds their claim
-	HeldHint string `json:"held_hint,omitempty"` // the fix
-	Refused  string `json:"refused"`             // why classic consumers cannot join it; empty if they can
-	Trouble  string `json:"trouble"`             // why its offsets do not reach the upstream cluster, if they should
-
-	Waiting     bool      `json:"waiting,omitempty"`     // its requests fail because its upstream offsets cannot be read
-	Unprotected string    `json:"unprotected,omitempty"` // why it has members but no claim
-	UsedBy      string    `json:"used_by,omitempty"`     // its members upstream that bypass the sidecars
-	SeenAt      time.Time `json:"seen_at,omitzero"`      // when those members, or the other sidecars, were last seen
-
-	Exclusive string `json:"exclusive,omitempty"` // why its claim keeps direct consumers out
-	Parked    string `json:"parked,omitempty"`    // the direct consumers that wait for a handover
-
-	AdoptionAwaits string `json:"adoption_awaits,omitempty"` // the stalled members that its adoption waits for
-
-	Deleting       bool   `json:"deleting,omitempty"`        // it is deleted, but not yet upstream
-	MigrationError string `json:"migration_error,omitempty"` // why its last migration failed, if that was recent
-}
-
-// Conflict returns the conflict of a group, or the zero value.
-func (m *Machine) Conflict(now time.Time, id string) Conflict {
-	e := m.entries[id]
-	m.now = now
-	if e == nil {
-		return Conflict{}
-	}
-	o, owner := &e.obstacle, m.Owner(id)
-	c := Conflict{Occupied: o.isReportedAsBlocked(), Trouble: o.trouble, Unprotected: e.protection.whyMissing}
-	if e.migration.failure != nil && now.Sub(e.migration.failedAt) < DeniedFor {
-		c.MigrationError = e.migration.failure.Error()
-	}
-	if e.claim.isHeld() && owner.Phase == Local && m.Mode(id) != Off {
-		c.Exclusive = m.whyExclusive(id)
-		if e.claim.hasWaitingConsumers() {
-			c.Exclusive, c.Parked = m.whyParked(e), phrase.ShortList(e.claim.waiting, ", ")
-		}
-	}
-	c.AdoptionAwaits = e.migration.watch.stalled
-	c.Deleting = m.importOf(id).state == deleting && m.isMirrored(id) && !m.state.Info(id).Exists
-	if o.hasReaders() {
-		if c.SeenAt = o.last; o.kind != otherSidecars {
-			c.UsedBy = phrase.ShortList(o.group.Members, ", ")
-		}
-		if o.err != nil {
-			c.Trouble = fmt.Sprintf("the sidecars cannot check whether the group's other members have left (%v): %s",
-				o.err, HintFor(o.err))
-		}
-	}
-	switch unwritten := e.sync.behind.length(now); {
-	case o.kind == denied && api.IsDenied(o.err) && (m.isDenied(e) || m.state.Info(id).InUse): // also during a retry
-		c.Denied, c.NoLogin = true, api.NeedsLogin(o.err)
-		if !c.NoLogin && m.requiresImport(id) {
-			c.Waiting, c.Trouble = true, importRequired.Error()
-		}
-	case m.isDenied(e) && owner.Transactional():
-		c.Waiting, c.Trouble = true, "the upstream cluster does not return the group's offsets: "+o.err.Error()
-	case m.isDenied(e):
-		c.Trouble = fmt.Sprintf("%s (%v)", unmirroredHint(o.err), o.err)
-	case m.isWaiting(e) && m.canServeFromLocalOffsets(id):
-		c.Trouble = cmp.Or(c.Trouble,
-			fmt.Sprintf("the upstream cluster cannot be read (%v); the sidecars keep serving the group", o.err))
-	case m.isWaiting(e):
-		c.Waiting = true
-		c.Trouble = cmp.Or(c.Trouble, fmt.Sprintf("the group's offsets cannot be imported from the upstream cluster "+
-			"(%v): %s", o.err, m.waitingHint(id)))
-	case c.Occupied && o.kind == otherSidecars:
-		c.Held, c.HeldBy, c.HeldHint = true, strings.Join(o.group.Members, ", "), o.group.shareHint()
-	case c.Occupied && o.kind == otherType:
-		c.Refused, c.Occupied = o.group.conflict(), o.group.Type == api.ConsumerGroup // else members are not the obstacle
-		if !c.Occupied && owner.Phase == Local {
-			c.Trouble = c.Refused + ", which consumers cannot join: choose another group.id"
-		}
-	case c.Trouble == "" && unwritten >= m.cfg.MirrorEvery+unwrittenAfter:
-		c.Trouble = fmt.Sprintf("its commits have not been mirrored for %v", unwritten.Round(time.Second))
-		if e.retry.err != nil {
-			c.Trouble += ": " + e.retry.err.Error()
-		}
-	}
-	return c
 }
 
 // IsReleased reports whether the sidecars have released a group, so that its local offsets may be outdated.
