@@ -94,7 +94,7 @@ func (m *Machine) routeRelayedJoin(r *Request, owner Owner) Decision {
 
 	// The group was described while the join waited, and was not adopted.
 	ticket := m.takeTicket(r)
-	if e.demand.readEnd > ticket {
+	if e.demand.readEnd >= ticket {
 		return Decision{Verdict: Relay}
 	}
 

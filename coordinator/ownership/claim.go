@@ -52,8 +52,9 @@ func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
 	return nil
 }
 
-// awaitsSubscription reports whether a granted claim waits a moment for the group's first rebalance to end.
-// A placeholder that joined without the members' topics and protocol would have to join again.
+// awaitsSubscription reports whether a granted claim waits a moment for the group's first rebalance to end. A
+// placeholder that joined without the members' topics and protocol would have to join again. The entry is revisited
+// after that moment.
 func (m *Machine) awaitsSubscription(e *entry) bool {
 	isJoining := m.state.Info(e.id).InUse && !m.isConsuming(e.id)
 	return isJoining && m.lifecycle == running && !m.dueOrRevisit(e, e.claim.since.Add(changeDelay))

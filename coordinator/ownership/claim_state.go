@@ -106,7 +106,7 @@ func (c *claim) becomeHeld(budget *claimBudget, now time.Time, offer Offer, join
 	c.rejection = nil
 }
 
-// becomeLeftover gives up the claim without knowing whether the placeholder is still in the group.
+// becomeLeftover ends the claim without knowing whether the placeholder is still in the group.
 func (c *claim) becomeLeftover(budget *claimBudget, now time.Time) {
 	c.becomeUnclaimed(budget, now)
 	c.leftover = true

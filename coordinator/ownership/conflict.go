@@ -21,7 +21,7 @@ type Conflict struct {
 	Refused  string `json:"refused"`             // why classic consumers cannot join it; empty if they can
 	Trouble  string `json:"trouble"`             // why its offsets do not reach the upstream cluster, if they should
 
-	Waiting     bool      `json:"waiting,omitempty"`     // its requests fail because its upstream offsets cannot be read
+	Waiting     bool      `json:"waiting,omitempty"`     // its requests fail until its upstream offsets are read
 	Unprotected string    `json:"unprotected,omitempty"` // why it has members but no claim
 	UsedBy      string    `json:"used_by,omitempty"`     // its members upstream that bypass the sidecars
 	SeenAt      time.Time `json:"seen_at,omitzero"`      // when those members, or the other sidecars, were last seen

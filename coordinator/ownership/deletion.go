@@ -150,7 +150,8 @@ func (m *Machine) abandonDeletion(e *entry) bool {
 	ended := m.endDeletion(e)
 	if ended {
 		m.log(slog.LevelWarn, "group was not deleted upstream because other consumers have used it", e.id,
-			"hint", "to delete it anyway, stop them and run kafka-consumer-groups.sh --delete against the upstream cluster")
+			"hint", "to delete it anyway, stop them and run kafka-consumer-groups.sh --delete "+
+				"against the upstream cluster")
 	}
 	return ended
 }

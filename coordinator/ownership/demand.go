@@ -119,8 +119,8 @@ const (
 	maxTimedOutFetches = 256             // remembered for one group
 )
 
-// timedOutFetches lets the retry of a fetch use the Read that its first attempt has started. Otherwise a Read that takes
-// longer than Config.RequestTimeout would never be recent enough.
+// timedOutFetches lets the retry of a fetch use the Read that its first attempt has started. Otherwise a Read that
+// takes longer than Config.RequestTimeout would never be recent enough.
 type timedOutFetches map[fetchKey]timedOutFetch
 
 // fetchKey is equal for identical requests on one connection.

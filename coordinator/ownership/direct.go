@@ -47,11 +47,13 @@ func (m *Machine) offer(e *entry) Offer {
 	if m.whyExclusive(e.id) != "" && !e.claim.hasWaitingConsumers() {
 		return o
 	}
+
 	for _, topic := range o.Topics {
 		_, partitions, _ := m.cfg.Topics.Topic(topic)
 		o.Partitions = append(o.Partitions, partitions)
 	}
-	// A broker that takes the group over knows only the selected protocol, so that should be the members' own.
+
+	// A broker that becomes the coordinator knows only the selected protocol, so that should be the members' own.
 	_, selected, supported := m.state.Protocols(e.id)
 	for _, name := range slices.Concat([]string{selected}, e.claim.offer.Protocols, commonProtocols, supported) {
 		if name != "" && !slices.Contains(o.Protocols, name) && len(o.Protocols) < maxProtocols {
@@ -63,7 +65,8 @@ func (m *Machine) offer(e *entry) Offer {
 
 // whyExclusive returns why a group is not handed over to direct consumers, or "".
 func (m *Machine) whyExclusive(id string) string {
-	switch protocolType, _, _ := m.state.Protocols(id); {
+	protocolType, _, _ := m.state.Protocols(id)
+	switch {
 	case m.cfg.RejectDirect:
 		return "--direct-consumers is reject"
 	case m.Mode(id) < MirrorOffsets:
@@ -87,7 +90,8 @@ func (m *Machine) whyParked(e *entry) string {
 
 // whyNoHandover returns what prevents an automatic handover, apart from late members, or "".
 func (m *Machine) whyNoHandover(e *entry) string {
-	switch info := m.state.Info(e.id); {
+	info := m.state.Info(e.id)
+	switch {
 	case e.claim.classicOnly && info.ConsumerProtocol:
 		return "its members use group.protocol=consumer, which the upstream cluster does not support"
 	case e.obstacle.trouble != "":

@@ -14,25 +14,29 @@
 //
 // Everything else follows from the five rules in docs/concepts.md:
 //
-//	1  one owner at a time            migration.go, adoption.go, direct.go, postponed.go
-//	2  read before serving            imports.go, pending.go, denial.go, obstacle.go
-//	3  claim, write and remember      claim.go, sync.go, deletion.go, idle.go, pauses.go
-//	4  compare with the base          merge.go, comparison.go, memberless.go
+//	1  one owner at a time            migration.go, handover.go, adoption*.go, direct.go, postponed.go, others.go
+//	2  read before serving            route_import.go, imports.go, pending.go, denial.go, obstacle.go
+//	3  claim, write and remember      claim.go, sync.go, write.go, deletion.go, pauses.go, idle.go, shutdown.go
+//	4  compare with the base          merge_rules.go, merge.go, comparison.go, memberless.go
 //	5  transactions stay upstream     transactions.go
 //
-// recovery.go and leaderless.go have what matters when a sidecar cluster is lost.
+// recovery.go, merge_recovery.go and leaderless.go have what matters when a sidecar cluster is lost.
 //
 // # Driving a Machine
 //
 // Like package group, this is a pure state machine: the caller supplies the time and does all I/O. The coordinator's
 // event loop calls [Machine.Activate] when its sidecar becomes active, and then reports events. After each,
-// [Machine.TakeOutput] returns the [Output]: records to replicate, actions to start, groups whose waiting requests must be
-// routed again, and log messages. Package router carries out the decisions (route.go), and package mirror the actions
-// (action.go).
+// [Machine.TakeOutput] returns the [Output]: records to replicate, actions to start, groups whose waiting requests must
+// be routed again, and log messages. Package router carries out the decisions (route.go), and package mirror the
+// actions (action.go).
 //
 // A group has one action in flight at a time, apart from ReadPending. The next one is derived from its state
-// (Machine.next), so a new activation continues from the records alone (records.go, scan.go). A group's owner, import
+// (advance.go), so a new activation continues from the records alone (records.go, scan.go). A group's owner, import
 // state, bases and gap are replicated. Its claim is not.
+//
+// What is not replicated is in the group's entry (entry.go). Each part of that is a type whose methods are its
+// transitions, as in claim_state.go, and no other file assigns its fields. A step that finds it too early to act has
+// the entry revisited (timer.go).
 //
 // # Owner
 //

@@ -27,6 +27,7 @@ func (m *Machine) importOf(id string) importRecord {
 	return r
 }
 
+// putImport writes a group's import record.
 func (m *Machine) putImport(ed group.Editor, id string, r importRecord) {
 	if r.isImported() {
 		m.scan.noteImport(id)
@@ -67,6 +68,7 @@ func (m *Machine) lastCommit(id string) (at int64) {
 	return at
 }
 
+// mayImport reports whether the sidecars ever read a group upstream.
 func (m *Machine) mayImport(id string) bool {
 	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off
 }
@@ -174,6 +176,8 @@ func (m *Machine) forgetImport(ed group.Editor, id string) {
 	ed.Put(group.ImportRecord, id, nil)
 	ed.Put(group.DenialRecord, id, nil)
 	ed.DeleteBases(id)
+
+	// A local group has an owner record only if it is transactional. That of a migration must stay.
 	if StoredOwner(m.state, id).Phase == Local {
 		putOwner(ed, id, Owner{Phase: Local})
 	}
@@ -211,6 +215,8 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 
 	// While the placeholder has stayed in the group, no one else can have deleted an offset or opened a transaction.
 	wasProtected := m.isCurrent(e.id, record) && !e.claim.hadGap
+
+	// The last comparison before a release is always a full one.
 	precedesRelease := m.now.Sub(e.usage.at) >= m.cfg.IdleAfter
 	a.OnlyIfUnclaimed = wasProtected && !m.Owner(e.id).Transactional() && !precedesRelease
 	return a

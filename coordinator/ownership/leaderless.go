@@ -66,7 +66,8 @@ func (m *Machine) hasUncheckedRewinds(id string) bool {
 	return m.state.Lookup(group.RewindsRecord, id) != nil
 }
 
-// rewindCheckIsDue reports whether a group must be read again, in case its partitions have a leader by now.
+// rewindCheckIsDue reports whether a group must be read again, in case its partitions have a leader by now. If it is
+// too early for that, the entry is revisited.
 func (m *Machine) rewindCheckIsDue(e *entry) bool {
 	if !m.hasUncheckedRewinds(e.id) || m.lifecycle != running || e.sync.hasBatch() {
 		return false

@@ -180,7 +180,8 @@ func (m *Machine) HasOutput() bool {
 	return len(o.Records)+len(o.Replies)+len(o.Actions)+len(o.Wake)+len(o.Logs) > 0
 }
 
-// TakeOutput returns the output of all calls since the last one. The State must not change between those calls and TakeOutput.
+// TakeOutput returns the output of all calls since the last one. The State must not change between those calls and
+// TakeOutput.
 func (m *Machine) TakeOutput() Output {
 	out := m.out
 	m.out = Output{}

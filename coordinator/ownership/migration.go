@@ -218,10 +218,12 @@ const AwaitsUpstream = "the upstream cluster to respond"
 func (m *Machine) Awaited(now time.Time, id string) string {
 	m.now = now
 	e := m.entries[id]
-	switch phase := m.Owner(id).Phase; {
+	phase := m.Owner(id).Phase
+
+	switch {
 	case phase == Returning && m.state.Info(id).Members > 0:
 		return phrase.Quantity(m.state.Info(id).Members, "member")
-	case e == nil, phase == Local, phase == Upstream:
+	case e == nil, !phase.isMigrating():
 		return ""
 	case m.isUpstreamHung(e):
 		return AwaitsUpstream

@@ -84,8 +84,8 @@ func (o *obstacle) isDeniedLike(err error) bool {
 	return o.kind == denied && api.IsDenied(o.err) == api.IsDenied(err) && api.NeedsLogin(o.err) == api.NeedsLogin(err)
 }
 
-// endsMembership reports whether req must fail at once, so that its sender gives up its partitions. A commit that waited
-// would hold up the heartbeat behind it. If the others are direct consumers, it is relayed, and Kafka decides.
+// endsMembership reports whether req must fail at once, so that its sender gives up its partitions. A commit that
+// waited would hold up the heartbeat behind it. If the others are direct consumers, it is relayed, and Kafka decides.
 func (o *obstacle) endsMembership(req kmsg.Request) bool {
 	if commit, ok := req.(*kmsg.OffsetCommitRequest); ok {
 		return o.kind == otherSidecars && commit.MemberID != ""

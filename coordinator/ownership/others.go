@@ -77,7 +77,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	}
 }
 
-// stopMirroring gives up the claim and the changes of a group in which a Read has found others. The group is read again
+// stopMirroring drops the claim and the changes of a group in which a Read has found others. The group is read again
 // after a backoff.
 func (m *Machine) stopMirroring(e *entry, read *Action) {
 	m.unclaim(e)
@@ -203,6 +203,7 @@ func rejectForOthers(kind obstacleKind, g *UpstreamGroup, req kmsg.Request) Deci
 		p.Cause = "the group is claimed by other sidecars: " + who
 		p.Hint = g.shareHint()
 	}
+
 	code := api.TimeoutCode(req)
 	if req.Key() == int16(kmsg.ConsumerGroupHeartbeat) {
 		// After COORDINATOR_LOAD_IN_PROGRESS, librdkafka's retries share one request timeout, and it logs each expiry.

@@ -89,12 +89,15 @@ func StoredOwner(s *group.State, id string) Owner {
 	if !ok {
 		return Owner{Phase: Upstream}
 	}
+
 	o := Owner{Phase: Phase(binary.BigEndian.Uint16(fields))}
 	if len(fields) >= ownerSize {
 		o.Reason = Reason(binary.BigEndian.Uint16(fields[2:]))
 	}
+
 	switch {
 	case o.Phase <= Local || o.Phase > Claiming:
+		// No known version stores such a phase.
 		return Owner{Phase: Upstream}
 	case o == storedTransactional:
 		return Owner{Local, Transactions}

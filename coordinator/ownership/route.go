@@ -287,7 +287,7 @@ func (m *Machine) beginWait(r *Request) time.Time {
 	return r.Wait.Since.Add(limit)
 }
 
-// takeTicket gives a request its place among commits and actions, unless it has one, and returns it.
+// takeTicket assigns a request its place among commits and actions, unless it has one, and returns it.
 func (m *Machine) takeTicket(r *Request) uint64 {
 	if r.Wait.Ticket == 0 {
 		r.Wait.Ticket = m.nextSequence()

@@ -97,7 +97,8 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	return m.awaitImport(e, r, until)
 }
 
-// mayGoAhead reports whether a request may be served from the local offsets if the upstream cluster is silent.
+// mayGoAhead reports whether a request may be served from the local offsets if the upstream cluster is silent. It may
+// not if a consumer could start from a wrong offset, or share its partitions with others.
 func (m *Machine) mayGoAhead(e *entry, r *Request) bool {
 	if m.mustBeCompared(r) {
 		return false

@@ -203,7 +203,8 @@ func (m *Machine) admitToBackground(e *entry) bool {
 	return true
 }
 
-// partitionCount returns the number of partitions in a group's topics. A Read asks for each, however few have an offset.
+// partitionCount returns the number of partitions in a group's topics. A Read asks for each, however few have an
+// offset.
 func (m *Machine) partitionCount(id string) (n int) {
 	committed, _ := m.state.GroupTopics(id)
 	for _, topic := range committed {

@@ -74,7 +74,7 @@ func (m *Machine) nextFinalLeave(e *entry) *Action {
 	return nil
 }
 
-// mustRemovePlaceholder reports whether a stop sends a Leave. After a failure, a leftover placeholder is left to expire.
+// mustRemovePlaceholder reports whether a stop sends a Leave. After a failure, a leftover one is left to expire.
 func (m *Machine) mustRemovePlaceholder(e *entry) bool {
 	if e.claim.isHeld() {
 		return true

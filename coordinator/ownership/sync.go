@@ -178,7 +178,7 @@ func (e *entry) joinsBeforeWriting(owner Owner) bool {
 	return hasWrittenSinceGrant && !e.sync.hasBatch()
 }
 
-// mustKeepLeftover reports whether writes wait until a leftover placeholder is taken over. To write without a claim,
+// mustKeepLeftover reports whether writes wait until a Join replaces a leftover placeholder. To write without a claim,
 // the placeholder would have to be removed, which lets others in.
 func (m *Machine) mustKeepLeftover(e *entry) bool {
 	getsClaimSoon := e.claim.phase == queued && !m.atClaimLimit(e.claim.priority)

@@ -354,7 +354,7 @@ func (m *Machine) noteTransaction(e *entry, member string) {
 	m.edit(func(ed group.Editor) { ed.Touch(e.id, member) })
 }
 
-// addMissingOffsets gives each partition of a transaction a local record, with the offset -1, so that its outcome is
+// addMissingOffsets stores the offset -1 for each partition of a transaction that has none, so that its outcome is
 // not taken for a deleted offset. It reports false if the disk is full.
 func (m *Machine) addMissingOffsets(e *entry, resp *kmsg.TxnOffsetCommitResponse) bool {
 	var missing []group.Offset

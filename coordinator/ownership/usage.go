@@ -13,7 +13,7 @@ const (
 	inUse             usePhase = iota // it is released after IdleAfter
 	longUnused                        // that time had passed before this activation
 	refreshing                        // it was idle, and the placeholder joins it to keep its offsets from expiring
-	usedByOthers                      // direct consumers or other sidecars use it, and keep its upstream offsets current
+	usedByOthers                      // direct consumers or other sidecars keep its upstream offsets current
 	checkingExistence                 // it was released before this activation, and may have been deleted upstream
 )
 
