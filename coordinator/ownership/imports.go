@@ -12,9 +12,12 @@ const (
 	// of a transactional group, or a topic that was unknown or had pending offsets.
 	ImportValidFor = 5 * time.Second
 
-	silentAfter     = time.Second       // a request may then be served from local offsets; see mayGoAhead
-	maxImportedID   = 1 << 10           // Kafka allows longer group ids, but not in all requests that an import needs
-	unusedImportFor = 100 * time.Second // until the import record of a group that was never created is deleted
+	// silentAfter is how long the upstream cluster must not respond before a request may go ahead. See mayGoAhead.
+	silentAfter = time.Second
+	// maxImportedID limits group ids. Kafka allows longer ones, but not in all requests that an import needs.
+	maxImportedID = 1 << 10
+	// unusedImportFor is how long the import record of a group that was never created is kept.
+	unusedImportFor = 100 * time.Second
 )
 
 // importOf returns a group's import record, as stale if the lapse record applies to it.
@@ -110,7 +113,7 @@ func (m *Machine) nextWithoutImport(e *entry, owner Owner, record importRecord) 
 		return leaveAction(e)
 	}
 
-	// In the mode Passthrough, the import record is all that shows that the group was adopted.
+	// In the mode Passthrough, only the import record shows that such a group was adopted.
 	if awaitsCreation && record.state != notImported && m.Mode(e.id) != Passthrough {
 		m.expireUnusedImport(e)
 		return nil

@@ -17,11 +17,16 @@ const (
 	// HandoverTimeout limits a handover from when its last member has left until the offsets are upstream.
 	HandoverTimeout = 10 * time.Second
 
-	pollInterval    = 200 * time.Millisecond // while an adoption waits for upstream members
-	hungAfter       = 3 * time.Second        // without a response, until a migration counts as waiting for upstream
-	slowMigration   = 15 * time.Second       // after which the log names the members that it waits for
-	failureShownFor = time.Minute            // by Failure, unless another attempt would fail too
-	justAdoptedFor  = 5 * time.Second        // for the members of an adopted group to rejoin
+	// pollInterval is the pause between descriptions while an adoption waits for upstream members.
+	pollInterval = 200 * time.Millisecond
+	// hungAfter is the time without a response after which a migration counts as waiting for the upstream cluster.
+	hungAfter = 3 * time.Second
+	// slowMigration is the time after which the log names the members that a migration waits for.
+	slowMigration = 15 * time.Second
+	// failureShownFor is how long Failure normally reports a cancelled migration.
+	failureShownFor = time.Minute
+	// justAdoptedFor is how long the members of an adopted group may take to rejoin.
+	justAdoptedFor = 5 * time.Second
 )
 
 // withoutPause is the interval for a Describe that is not part of a poll.

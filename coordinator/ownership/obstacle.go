@@ -12,19 +12,24 @@ import (
 // An import is retried until it succeeds. A group is served without one only if the upstream cluster denies access to
 // it, or has been unable to create __consumer_offsets for NoOffsetsTopicTimeout.
 const (
-	RejectionTimeout      = 10 * time.Second // until an error code counts as permanent; see ErrorDeadline
-	LoadTimeout           = 10 * time.Minute // likewise, if the coordinator is loading or moving
-	NoOffsetsTopicTimeout = 30 * time.Second // a broker that is starting may not know all topics and brokers yet
+	// RejectionTimeout is how long an error code must last to count as permanent. See ErrorDeadline.
+	RejectionTimeout = 10 * time.Second
+	// LoadTimeout replaces it while the coordinator is loading or moving.
+	LoadTimeout = 10 * time.Minute
+	// NoOffsetsTopicTimeout allows for a broker that is starting, and may not know all topics and brokers yet.
+	NoOffsetsTopicTimeout = 30 * time.Second
+	// ErrorGap is the longest pause between attempts that does not restart these timeouts.
+	ErrorGap = time.Minute
 
-	ErrorGap    = time.Minute // a longer pause between attempts restarts the timeouts above
-	forgetAfter = time.Hour   // without a request, until an obstacle is no longer reported
-	// A consumer exits when it is refused because of the group's type, so that is reported for a shorter time.
+	// reportAfter is how long Reads must keep failing before that is logged.
+	reportAfter = RejectionTimeout / 2
+	// troubleAfter is how many rejections in a row are tolerated before they are reported.
+	troubleAfter = 4
+	// forgetAfter is how long an obstacle is still reported after the group's last request.
+	forgetAfter = time.Hour
+	// forgetTypeAfter is shorter, because a consumer exits when it is refused for the group's type.
 	forgetTypeAfter = 5 * time.Minute
-	troubleAfter    = 4 // failures in a row
 )
-
-// reportAfter is how long Reads must keep failing before that is logged.
-const reportAfter = RejectionTimeout / 2
 
 // ACLHint is the fix for GROUP_AUTHORIZATION_FAILED from the upstream cluster.
 const ACLHint = "grant the sidecars' user the Read ACL on the group, and do not deny Describe"
