@@ -8,7 +8,6 @@ import (
 	"net"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -424,55 +423,4 @@ func (t *brokerTable) forget(b *broker) {
 	t.proxy.metrics.Add(tracing.BrokerListeners, -1)
 	b.listener.close()
 	t.localAddrs = slices.DeleteFunc(t.localAddrs, func(a *net.TCPAddr) bool { return a.Port == b.port })
-}
-
-// bind listens on a port of the configured host, or on any port if port is 0. For the loopback host it listens on both
-// 127.0.0.1 and ::1.
-func (p *Proxy) bind(port int) ([]net.Listener, int, error) {
-	first, err := p.config.Listener("tcp", net.JoinHostPort(p.listenHost, strconv.Itoa(port)))
-	if err != nil {
-		return nil, 0, err
-	}
-	if addr, ok := first.Addr().(*net.TCPAddr); ok {
-		port = addr.Port
-	}
-	lns := []net.Listener{first}
-	if p.listenHost != loopback {
-		return lns, port, nil
-	}
-	second, err := p.config.Listener("tcp", net.JoinHostPort("::1", strconv.Itoa(port)))
-	switch {
-	case err == nil:
-		lns = append(lns, second)
-	case errors.Is(err, syscall.EADDRINUSE):
-		p.warnings.WarnLimited(fmt.Sprint("ipv6 ", port), 1, "port is in use on ::1", "port", port,
-			"hint", "configure clients with 127.0.0.1 instead of localhost")
-	default: // IPv6 is unavailable
-	}
-	return lns, port, nil
-}
-
-// ParseListen parses --listen and --advertise-clients, and returns the address to bind and the host to advertise.
-//
-// An empty host, localhost and ::1 all become 127.0.0.1, which stands for both loopback addresses. Any other host is
-// returned unchanged. A loopback address is advertised as it is by default; any other requires advertise.
-func ParseListen(listen, advertise string) (host string, port int, advertised string, err error) {
-	host, portText, err := net.SplitHostPort(listen)
-	if err != nil {
-		return "", 0, "", fmt.Errorf("--listen %s: %w", listen, err)
-	}
-	if port, err = strconv.Atoi(portText); err != nil || port < 0 || port > 1<<16-1 {
-		return "", 0, "", fmt.Errorf("--listen %s: invalid port %q", listen, portText)
-	}
-	if ip := net.ParseIP(host); host == "" || strings.EqualFold(host, "localhost") || ip.Equal(net.IPv6loopback) {
-		host = loopback
-	}
-	switch {
-	case net.ParseIP(host).IsLoopback():
-		return host, port, cmp.Or(advertise, host), nil
-	case advertise == "":
-		return "", 0, "", fmt.Errorf("--listen %s accepts remote clients without encryption or authentication: "+
-			"listen on 127.0.0.1, or set --advertise-clients HOST to the name that they should connect to", listen)
-	}
-	return host, port, advertise, nil
 }

@@ -18,20 +18,6 @@ const (
 	maxMemberSilence = 30 * time.Minute // Kafka's longest session timeout, by default
 )
 
-type memberKey struct{ group, id string }
-
-// ownMember is what this sidecar has seen of a member.
-type ownMember struct {
-	client  clientKey
-	session core.Session // of its last request; zero once that connection has closed
-	heardAt time.Time
-	goneAt  time.Time // when its client's last connection closed; zero if that has not happened since heardAt
-	cutOff  bool      // since heardAt, the sidecar has closed one of its client's connections
-	stays   bool      // it is static or part of Kafka Streams, and so means to keep its place when it exits
-	kip848  bool
-	*memberProgress
-}
-
 // noteMember updates the list of members from a group request.
 func (r *clientRegistry) noteMember(client clientKey, session core.Session, req kmsg.Request) {
 	var key memberKey
@@ -132,10 +118,6 @@ func (r *clientRegistry) disconnectMembers(client clientKey, session core.Sessio
 			r.members[key] = m
 		}
 	}
-}
-
-func (m *ownMember) isOutdated(now time.Time) bool {
-	return now.Sub(m.heardAt) > maxMemberSilence || !m.goneAt.IsZero() && now.Sub(m.goneAt) > keepMemberFor
 }
 
 // abandonedMembers returns the members whose clients have closed all their connections, except those that mean to stay.

@@ -2,8 +2,11 @@ package proxy
 
 import (
 	"encoding/binary"
+	"fmt"
 	"io"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // Kafka never responds to a Produce with acks=0, but Event Hubs does. Clients do not expect such a response, so the
@@ -55,4 +58,38 @@ func (c *conn) deliverUnconfirmed() {
 		_ = l.conn.SetReadDeadline(time.Time{})
 		_, _ = io.Copy(io.Discard, l.conn)
 	}
+}
+
+// sendNoAck sends a Produce with acks=0. A failure closes the client connection, as it would at a broker.
+func (c *conn) sendNoAck(l *upstreamConn, frame []byte) error {
+	c.proxy.metrics.Add(tracing.CopiedBytes, int64(len(frame)))
+	c.trackNoAck(l, int16(binary.BigEndian.Uint16(frame[6:])))
+	if err := l.send(frame, c.ctx.Done()); err != nil {
+		return err
+	}
+	if l.failed() {
+		return errUpstreamUnreachable
+	}
+	c.inflight.notifySent(l)
+	return nil
+}
+
+// trackNoAck records that a Produce with acks=0 is about to be sent on l.
+func (c *conn) trackNoAck(l *upstreamConn, version int16) {
+	l.noAckVersion.Store(int32(version))
+	l.noAckSent.Add(1)
+	c.noAckConn.Store(l)
+}
+
+// noAckMayFail reports whether a Produce with acks=0 may still fail, in which case a close must reach the client.
+func (l *upstreamConn) noAckMayFail() bool {
+	if !l.hasUnconfirmedNoAck() {
+		return false
+	}
+	return !l.dialSucceeded.Load() || time.Since(time.Unix(0, l.lastSend.Load())) < noAckRejectWindow
+}
+
+// describeLastNoAck describes the latest Produce with acks=0 for an error message.
+func (l *upstreamConn) describeLastNoAck() string {
+	return fmt.Sprintf("a Produce request without acks (api key %d, version %d)", keyProduce, l.noAckVersion.Load())
 }

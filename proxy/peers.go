@@ -1,9 +1,6 @@
 package proxy
 
 import (
-	"bufio"
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -40,22 +37,6 @@ var (
 	errNewerConnection = errors.New("the peer has a newer connection")
 	errPeerProtocol    = errors.New("peer protocol violation")
 )
-
-// peerConns tracks the connections on which peers forward requests. Each peer has one. A newer connection closes the
-// older one, whose unread requests are never executed.
-type peerConns struct {
-	mu    sync.Mutex
-	all   map[*peerConn]struct{}
-	nodes map[string]peerNode
-	bytes atomic.Int64 // size of all peers' frames at the coordinator, excluding rebalance requests
-}
-
-// peerNode identifies a peer's latest connection.
-type peerNode struct {
-	processID  [16]byte
-	linkNumber uint64
-	conn       *peerConn // nil once closed
-}
 
 // peerConn is the receiving end of a peer's link.
 type peerConn struct {
@@ -150,75 +131,6 @@ func (c *peerConn) logClose(err error) {
 			"peer", c.nodeName, "addr", c.conn.RemoteAddr(), "err", err)
 	case p.ctx.Err() == nil:
 		p.logger.Debug("peer connection closed", "peer", c.nodeName, "err", err)
-	}
-}
-
-// add registers c. It returns false if the proxy is shutting down.
-func (s *peerConns) add(c *peerConn) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if c.proxy.ctx.Err() != nil {
-		return false
-	}
-	if s.all == nil {
-		s.all, s.nodes = map[*peerConn]struct{}{}, map[string]peerNode{}
-	}
-	s.all[c] = struct{}{}
-	c.proxy.running.Add(1)
-	return true
-}
-
-// remove unregisters c but remembers its number, because a connection dialed earlier may still arrive.
-func (s *peerConns) remove(c *peerConn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.all, c)
-	if n := s.nodes[c.nodeName]; n.conn == c {
-		n.conn = nil
-		s.nodes[c.nodeName] = n
-	}
-}
-
-// supersede makes c its peer's current connection and closes the previous one. Once it returns, no request from the
-// previous connection is submitted.
-func (s *peerConns) supersede(c *peerConn, process [16]byte, number uint64) error {
-	s.mu.Lock()
-	old := s.nodes[c.nodeName]
-	if old.processID == process && old.linkNumber >= number {
-		s.mu.Unlock()
-		return errNewerConnection
-	}
-	if len(s.nodes) >= maxPeerNodes {
-		for node, n := range s.nodes {
-			if n.conn == nil {
-				delete(s.nodes, node)
-				break
-			}
-		}
-	}
-	s.nodes[c.nodeName] = peerNode{process, number, c}
-	s.mu.Unlock()
-	if old.conn != nil {
-		old.conn.end()
-	}
-	return nil
-}
-
-// broadcast sends an encoded message to all peers.
-func (s *peerConns) broadcast(message []byte) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.all {
-		c.respond(peerResponse{message: message})
-	}
-}
-
-// closeAll closes all connections at shutdown.
-func (s *peerConns) closeAll() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.all {
-		_ = c.conn.Close()
 	}
 }
 
@@ -533,49 +445,4 @@ func (c *peerConn) append(out []byte, resp *peerResponse) []byte {
 		return wire.AppendPeer(out[:start], &m)
 	}
 	return wire.EndPeer(out, start)
-}
-
-// peerReader reads length-prefixed messages from a connection between sidecars.
-type peerReader struct {
-	buf       *bufio.Reader
-	limit     int  // maximum message size
-	consumed  int  // buffered bytes that belong to the latest message
-	allocated bool // the latest message is not in the buffer
-}
-
-func newPeerReader(conn net.Conn, limit int) peerReader {
-	return peerReader{buf: bufio.NewReaderSize(conn, peerBuffer), limit: limit}
-}
-
-// next returns the next message without its length prefix. The slice is valid until the next call; see retain.
-func (r *peerReader) next() ([]byte, error) {
-	_, _ = r.buf.Discard(r.consumed)
-	r.consumed, r.allocated = 0, false
-	head, err := r.buf.Peek(4)
-	if err != nil {
-		return nil, err
-	}
-	size := int64(binary.BigEndian.Uint32(head))
-	if size < 5 || size > int64(r.limit) {
-		return nil, fmt.Errorf("%w: message of %d bytes exceeds the limit of %d", errPeerProtocol, size, r.limit)
-	}
-	if n := 4 + int(size); n <= peerBuffer {
-		message, err := r.buf.Peek(n)
-		if err != nil {
-			return nil, err
-		}
-		r.consumed = n
-		return message[4:], nil
-	}
-	_, _ = r.buf.Discard(4)
-	r.allocated = true
-	return wire.ReadBytes(r.buf, size)
-}
-
-// retain returns part of the latest message in memory that stays valid, copying it if necessary.
-func (r *peerReader) retain(part []byte) []byte {
-	if r.allocated {
-		return part
-	}
-	return bytes.Clone(part)
 }

@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -156,21 +155,6 @@ type Proxy struct {
 	connClosed chan struct{} // capacity 1; wakes drain
 }
 
-// listener accepts client connections for one broker, or for bootstrapping if node is anyNode.
-type listener struct {
-	node         int32
-	lns          []net.Listener
-	dialFailures atomic.Int32 // consecutive failed dials
-
-	upstream atomic.Pointer[string] // the broker's address, readable without a lock; nil for the bootstrap listener
-}
-
-func (l *listener) close() {
-	for _, ln := range l.lns {
-		_ = ln.Close()
-	}
-}
-
 // New returns a Proxy. Call Start to bind its listeners. If peers is nil, group requests go only to the local
 // coordinator.
 func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, metrics *tracing.Metrics) *Proxy {
@@ -239,34 +223,6 @@ func (p *Proxy) Start() error {
 	}
 	p.accept(p.bootstrap)
 	p.logger.Info("listening for clients", "addr", net.JoinHostPort(p.advertiseHost, strconv.Itoa(bound)))
-	return nil
-}
-
-// checkSelfLoop returns an error if --upstream points at the bootstrap listener. Loops through broker listeners are
-// detected when dialing.
-func (p *Proxy) checkSelfLoop() error {
-	for _, seed := range p.config.Upstream {
-		host, port, err := net.SplitHostPort(seed)
-		if err != nil || p.basePort == 0 || port != strconv.Itoa(p.basePort) {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(p.ctx, time.Second)
-		ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
-		cancel()
-		if err != nil {
-			continue
-		}
-		for _, ip := range ips {
-			listenIP := net.ParseIP(p.listenHost)
-			isSelf := p.listenHost == loopback && ip.Equal(net.IPv6loopback) ||
-				listenIP != nil && listenIP.Equal(ip) ||
-				listenIP.IsUnspecified() && ip.IsLoopback()
-			if isSelf {
-				return fmt.Errorf("--upstream %s is this sidecar's own --listen %s: "+
-					"set --upstream to the Kafka brokers", seed, p.config.Listen)
-			}
-		}
-	}
 	return nil
 }
 
@@ -340,44 +296,6 @@ func (p *Proxy) Drain(ctx context.Context) error {
 	}
 }
 
-// accept starts accepting on all addresses of a listener.
-func (p *Proxy) accept(l *listener) {
-	for _, ln := range l.lns {
-		p.running.Add(1)
-		go p.acceptFrom(l, ln)
-	}
-}
-
-func (p *Proxy) acceptFrom(l *listener, ln net.Listener) {
-	defer p.running.Done()
-	backoff := acceptBackoffMin
-	for {
-		client, err := ln.Accept()
-		switch {
-		case err == nil:
-			backoff = acceptBackoffMin
-			disablePacing(client)
-			p.serve(l, client)
-		case errors.Is(err, net.ErrClosed) || p.ctx.Err() != nil || !isNetworkError(err):
-			return
-		default: // out of file descriptors, or the client has already disconnected
-			p.warnings.WarnLimited("accept "+ln.Addr().String(), 1, "cannot accept client connection, retrying",
-				"addr", ln.Addr(), "err", err)
-			select {
-			case <-time.After(backoff):
-			case <-p.ctx.Done():
-			}
-			backoff = min(2*backoff, acceptBackoffMax)
-		}
-	}
-}
-
-// isNetworkError reports whether err is a network error, which may be temporary, as opposed to the end of a listener.
-func isNetworkError(err error) bool {
-	var op *net.OpError
-	return errors.As(err, &op)
-}
-
 func (p *Proxy) serve(l *listener, client net.Conn) {
 	p.mu.Lock()
 	if p.ctx.Err() != nil { // shutting down
@@ -412,46 +330,5 @@ func (p *Proxy) removeConn(c *conn) {
 	select {
 	case p.connClosed <- struct{}{}:
 	default:
-	}
-}
-
-// maintainListeners retries failed binds and frees the ports of expired brokers until the proxy stops.
-func (p *Proxy) maintainListeners() {
-	defer p.running.Done()
-	delay := time.Second
-	for {
-		timer := time.NewTimer(delay)
-		select {
-		case <-timer.C:
-		case <-p.rebind:
-			timer.Stop()
-			delay = time.Second
-			continue
-		case <-p.ctx.Done():
-			timer.Stop()
-			return
-		}
-		delay = p.table.maintain(time.Now())
-	}
-}
-
-func (p *Proxy) scheduleRebind() {
-	select {
-	case p.rebind <- struct{}{}:
-	default:
-	}
-}
-
-// failureDelay returns how long to wait before disconnecting a client whose broker is unreachable. Clients reset their
-// backoff whenever a connection opens, so without the delay they would reconnect in a tight loop.
-func (l *listener) failureDelay() time.Duration {
-	return min(failureDelayMin<<min(max(l.dialFailures.Load()-1, 0), 8), failureDelayMax)
-}
-
-func (l *listener) recordDial(err error) {
-	if err == nil {
-		l.dialFailures.Store(0)
-	} else {
-		l.dialFailures.Add(1)
 	}
 }

@@ -1,7 +1,7 @@
 package proxy
 
 import (
-	"net"
+	"encoding/binary"
 	"slices"
 	"sync"
 	"time"
@@ -11,23 +11,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// defaultRequestTimeout is the timeout of group requests that are neither writes nor part of a rebalance.
-const defaultRequestTimeout = 20 * time.Second
-
-// maxRebalanceTimeout caps how long a client's rebalance timeout can keep a request queued.
-const maxRebalanceTimeout = 10 * time.Minute
-
 // processStart is part of every session id. It lets the coordinator recognize members whose sidecar has restarted.
 var processStart = time.Now()
-
-// target is the coordinator that is active in term, either local or behind a link. The zero value means none.
-type target struct {
-	term uint64
-	link *link // nil for the local coordinator
-}
 
 // session is a client connection as the coordinator sees it: an ordered sequence of group requests. Requests are queued
 // while no coordinator is active. Those that a coordinator returns unanswered are resent in order, ahead of newer ones.
@@ -54,33 +44,6 @@ type session struct {
 	stream         *stream // the current stream, if any
 	streamsOpened  uint64  // opened so far
 }
-
-// call is a pending group request. Its state is guarded by the session's mutex.
-type call struct {
-	session              *session
-	request              kmsg.Request
-	frame                []byte // without the size prefix; set only if there are peers
-	ordinal              uint64
-	epoch                uint64 // Proxy.epoch when it arrived
-	timeout              time.Duration
-	deadline             time.Time
-	deadlineOnlyIfQueued bool // the deadline applies only while queued: a parked join may last the whole rebalance
-	inFlight             bool // currently at the target
-	everSent             bool // has been sent at least once
-	answered             bool
-	outcome              outcome
-	admittedBytes        int // admission bytes, held until it is neither in flight nor queued
-	span                 *tracing.Span
-	forwardSpan          *tracing.Span // span of the forward to another sidecar
-}
-
-// outcome is the response to a call: decoded, or a peer's frame without the size prefix. The zero value means none yet.
-type outcome struct {
-	response kmsg.Response
-	frame    []byte
-}
-
-func (a outcome) empty() bool { return a.response == nil && a.frame == nil }
 
 func (s *session) init(p *Proxy, listener int32, host string, wake func(), gone func() bool) {
 	s.proxy, s.wake, s.clientGone = p, wake, gone
@@ -119,25 +82,6 @@ func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admit
 	s.mu.Unlock()
 	s.sendQueued()
 	return c
-}
-
-// timeoutFor returns a request's timeout, and whether it applies only while the request is queued.
-func (s *session) timeoutFor(req kmsg.Request) (timeout time.Duration, onlyWhileQueued bool) {
-	switch r := req.(type) {
-	case *kmsg.JoinGroupRequest:
-		millis := r.RebalanceTimeoutMillis
-		if r.Version == 0 { // v0 has no rebalance timeout; Kafka uses the session timeout
-			millis = r.SessionTimeoutMillis
-		}
-		s.rebalanceTimeout = min(max(time.Duration(millis)*time.Millisecond, time.Second), maxRebalanceTimeout)
-		return s.rebalanceTimeout, true
-	case *kmsg.SyncGroupRequest:
-		return max(s.rebalanceTimeout, defaultRequestTimeout), true
-	}
-	if traits := api.TraitsOf(req); traits.Deduplicated || traits.WritesOffsets {
-		return s.proxy.config.CommitTimeout, false
-	}
-	return defaultRequestTimeout, false
 }
 
 // sendQueued sends all queued requests to the current target. It does nothing while requests are in flight to a
@@ -217,27 +161,6 @@ func (s *session) failRetriable(c *call) {
 	s.complete(c, outcome{response: api.ErrorResponse(c.request, code)})
 }
 
-// fixedDeadline returns the call's deadline, or zero if that can change. It does not need the session's lock.
-func (c *call) fixedDeadline() time.Time {
-	if c.deadlineOnlyIfQueued {
-		return time.Time{}
-	}
-	return c.deadline
-}
-
-// onResponse receives the local coordinator's response. It runs on the coordinator's loop.
-func (c *call) onResponse(response kmsg.Response, err error) {
-	s := c.session
-	s.mu.Lock()
-	s.finishAttempt(c, outcome{response: response}, err != nil)
-	resend := s.needsResend()
-	s.mu.Unlock()
-	if resend {
-		s.park()
-	}
-	s.wake() // there is a response, or the deadline applies again
-}
-
 // finishAttempt records that an in-flight call was answered, or returned unanswered. The caller holds mu.
 func (s *session) finishAttempt(c *call, result outcome, returned bool) {
 	s.inFlight--
@@ -292,44 +215,6 @@ func (s *session) complete(c *call, result outcome) {
 	}
 }
 
-// freeAdmission frees a call's admission bytes once nothing references its request. That can be later than the
-// response: a commit that has timed out is still at the coordinator. The caller holds mu.
-func (s *session) freeAdmission(c *call) {
-	if c.admittedBytes > 0 && !c.inFlight && (c.answered || s.closed) {
-		s.proxy.admission.free(int64(c.admittedBytes))
-		c.admittedBytes = 0
-	}
-}
-
-// done reports whether the waiter must call result again: the call is answered, will never be answered, or is queued
-// while the waiter has no timer running (hasTimer is false).
-func (c *call) done(hasTimer bool) bool {
-	c.session.mu.Lock()
-	defer c.session.mu.Unlock()
-	return c.answered || !c.inFlight && (c.session.closed || !hasTimer)
-}
-
-// result returns the call's outcome if it has one, and otherwise its deadline, which is zero if none applies. A call
-// past its deadline gets Kafka's timeout error and is not resent, although it may have been executed. An error means
-// that the session is closed and no response is needed.
-func (c *call) result(now time.Time) (outcome, time.Time, error) {
-	s := c.session
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case c.answered:
-		return c.outcome, time.Time{}, nil
-	case s.closed && !c.inFlight:
-		return outcome{}, time.Time{}, net.ErrClosed
-	case c.deadlineOnlyIfQueued && c.inFlight:
-		return outcome{}, time.Time{}, nil
-	case now.Before(c.deadline):
-		return outcome{}, c.deadline, nil
-	}
-	s.failRetriable(c)
-	return c.outcome, time.Time{}, nil
-}
-
 // drop closes the session and discards its queued requests. Requests in flight may still be answered.
 func (s *session) drop() {
 	s.mu.Lock()
@@ -366,66 +251,6 @@ func (s *session) end() {
 	stale.close()
 }
 
-// parkedSessions is the set of sessions that wait for an active coordinator.
-type parkedSessions struct {
-	mu       sync.Mutex
-	sessions map[*session]struct{}
-	wake     chan struct{} // capacity 1
-}
-
-func (h *parkedSessions) add(s *session) {
-	h.mu.Lock()
-	if h.sessions == nil {
-		h.sessions = map[*session]struct{}{}
-	}
-	h.sessions[s] = struct{}{}
-	h.mu.Unlock()
-	h.notify()
-}
-
-// notify wakes resumeSessions.
-func (h *parkedSessions) notify() {
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
-}
-
-func (h *parkedSessions) remove(s *session) {
-	h.mu.Lock()
-	delete(h.sessions, s)
-	h.mu.Unlock()
-}
-
-func (h *parkedSessions) takeAll() map[*session]struct{} {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	all := h.sessions
-	h.sessions = nil
-	return all
-}
-
-// resumeSessions resumes the parked sessions whenever a coordinator is active, until the proxy stops.
-func (p *Proxy) resumeSessions() {
-	defer p.running.Done()
-	for {
-		b := p.backend()
-		status := b.Coordinator.Status()
-		if p.target() != (target{}) {
-			for s := range p.parked.takeAll() {
-				s.resume()
-			}
-		}
-		select {
-		case <-status.Changed:
-		case <-b.replaced:
-		case <-p.parked.wake:
-		case <-p.ctx.Done():
-			return
-		}
-	}
-}
-
 // resume sends the queued requests. It drops them if the client has disconnected, because the client may since have
 // committed a newer offset through another connection.
 func (s *session) resume() {
@@ -438,15 +263,64 @@ func (s *session) resume() {
 	s.sendMu.Unlock()
 }
 
-// target returns the current destination of group requests. If the local coordinator and the peers disagree, the higher
-// term wins.
-func (p *Proxy) target() target {
-	status := p.backend().Coordinator.Status()
-	if p.backend().Peers == nil {
-		if status.Active {
-			return target{term: status.Term}
-		}
-		return target{}
+// receive applies a peer's response to its call. It ignores responses on a stream that has ended.
+func (s *session) receive(st *stream, m *wire.PeerMessage) error {
+	s.mu.Lock()
+	if s.stream != st {
+		s.mu.Unlock()
+		return nil
 	}
-	return p.forwarder.target(status)
+	byOrdinal := func(c *call, ordinal uint64) int { return int(int64(c.ordinal - ordinal)) }
+	i, found := slices.BinarySearchFunc(st.calls, m.Ordinal, byOrdinal)
+	if !found {
+		s.mu.Unlock()
+		return errUnexpectedResponse
+	}
+	c := st.calls[i]
+	var result outcome
+	switch m.Code {
+	case wire.PeerAnswered:
+		if len(m.Frame) < 4 || binary.BigEndian.Uint32(m.Frame) != binary.BigEndian.Uint32(c.frame[4:]) {
+			s.mu.Unlock()
+			return errUnexpectedResponse
+		}
+		result.frame = m.Frame
+	case wire.PeerRefused:
+		code := m.Error
+		if peerTooOld(m) {
+			code = kerr.CoordinatorLoadInProgress.Code
+		} else if code == kerr.CoordinatorNotAvailable.Code { // the peer has not decoded the request
+			code = api.TimeoutCode(c.request)
+		}
+		result.response = api.ErrorResponse(c.request, code)
+	}
+	st.calls = slices.Delete(st.calls, i, i+1)
+	s.finishAttempt(c, result, result.empty())
+	resend := s.needsResend()
+	s.mu.Unlock()
+	if resend {
+		s.park()
+	}
+	s.wake()
+	return nil
+}
+
+// requeueStream requeues the calls of a stream whose link has closed.
+func (s *session) requeueStream(st *stream) {
+	s.mu.Lock()
+	if s.stream != st {
+		s.mu.Unlock()
+		return
+	}
+	s.stream = nil
+	for _, c := range st.calls {
+		s.finishAttempt(c, outcome{}, true)
+	}
+	st.calls = nil
+	resend := s.needsResend()
+	s.mu.Unlock()
+	if resend {
+		s.park()
+	}
+	s.wake()
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/proxy/acl"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -256,8 +255,4 @@ func (p *Proxy) AskOther(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 		return nil, errNoActive
 	}
 	return p.Ask(ctx, req)
-}
-
-func badResponseError(err error) error {
-	return protocolErrorf(tracing.ProtocolErrorUpstream, "cannot relay upstream response: %v", err)
 }

@@ -225,3 +225,59 @@ func leaderless(listed wire.ListedTopic) kmsg.MetadataResponseTopic {
 	}
 	return t
 }
+
+// cacheState is the result of a cache lookup.
+type cacheState uint8
+
+const (
+	cacheUnusable cacheState = iota // the request is never cached, or no broker is known
+	cacheMiss                       // some of its topics are unknown
+	cacheHit
+)
+
+// cachedResponse builds a Metadata or DescribeCluster response for use while no broker is reachable. Topics have their
+// last known partition count but no leaders, so clients retry. On a miss, unknown topics carry REQUEST_TIMED_OUT, and
+// the response is nil if the request was for all topics.
+func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheState) {
+	for _, id := range t.nodes() {
+		if _, _, ok := t.advertise(id); !ok {
+			t.ensureListener(id)
+		}
+	}
+	t.mu.RLock()
+	var brokers []kmsg.MetadataResponseBroker
+	for _, id := range t.currentIDs {
+		if b := t.brokers[id]; b != nil && b.listener != nil {
+			brokers = append(brokers, kmsg.MetadataResponseBroker{
+				NodeID: id, Host: t.proxy.advertiseHost, Port: int32(b.port), Rack: b.rack,
+			})
+		}
+	}
+	cluster, controller := t.clusterID, t.controller
+	t.mu.RUnlock()
+	if len(brokers) == 0 {
+		return nil, cacheUnusable
+	}
+	switch req := req.(type) {
+	case *kmsg.MetadataRequest:
+		resp := req.ResponseKind().(*kmsg.MetadataResponse)
+		resp.Brokers, resp.ControllerID = brokers, controller
+		if cluster != "" {
+			resp.ClusterID = &cluster
+		}
+		return (&topicCache{table: t}).describe(req, resp)
+	case *kmsg.DescribeClusterRequest:
+		if req.EndpointType > 1 {
+			break
+		}
+		resp := req.ResponseKind().(*kmsg.DescribeClusterResponse)
+		resp.ClusterID, resp.ControllerID = cluster, controller
+		for _, b := range brokers {
+			resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{
+				NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack,
+			})
+		}
+		return resp, cacheHit
+	}
+	return nil, cacheUnusable
+}

@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"net"
 	"runtime/debug"
@@ -11,9 +9,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/offset-sidecar/offset-sidecar/wire"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -23,12 +18,6 @@ const (
 	idleCheckAfter    = time.Second            // a connection idle for longer is checked before use
 	maxVersionsBytes  = 1 << 20                // size limit of an ApiVersions response
 	noAckRejectWindow = 3 * time.Second        // a close this soon after acks=0 means rejection, not idleness
-)
-
-var (
-	errSelfLoop = errors.New("the address is one of this sidecar's own listeners: " +
-		"check --upstream and the broker's advertised.listeners")
-	errNoAddress = errors.New("no upstream address is known")
 )
 
 // upstreamConn is a connection to a broker, dedicated to one client connection. That client's reader goroutine sends
@@ -245,19 +234,6 @@ func (l *upstreamConn) expired() bool {
 	return left < l.renewBefore && l.outstanding.Load() == 0 || left < l.renewBefore/4
 }
 
-// noAckMayFail reports whether a Produce with acks=0 may still fail, in which case a close must reach the client.
-func (l *upstreamConn) noAckMayFail() bool {
-	if !l.hasUnconfirmedNoAck() {
-		return false
-	}
-	return !l.dialSucceeded.Load() || time.Since(time.Unix(0, l.lastSend.Load())) < noAckRejectWindow
-}
-
-// describeLastNoAck describes the latest Produce with acks=0 for an error message.
-func (l *upstreamConn) describeLastNoAck() string {
-	return fmt.Sprintf("a Produce request without acks (api key %d, version %d)", keyProduce, l.noAckVersion.Load())
-}
-
 // failed reports whether the dial failed or the connection has broken.
 func (l *upstreamConn) failed() bool {
 	if l.dialSucceeded.Load() {
@@ -341,155 +317,4 @@ func (l *upstreamConn) close() {
 		_ = l.conn.Close()
 		l.proxy.metrics.Add(tracing.UpstreamConnections, -1)
 	}
-}
-
-// dialResult is a newly established connection to a broker.
-type dialResult struct {
-	conn        net.Conn
-	addr        string // also set on error
-	versions    *kmsg.ApiVersionsResponse
-	loginExpiry time.Time // zero if the SASL session never expires
-}
-
-// dialFirst connects to the first of addrs that responds to ApiVersions. If an address is slow, the next is tried in
-// parallel. On error, the result holds the address that failed last, or the first one after a timeout.
-func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login bool) (dialResult, error) {
-	if len(addrs) == 0 {
-		return dialResult{}, errNoAddress
-	}
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	type result struct {
-		dialResult
-		err error
-	}
-	results := make(chan result)
-	attempt := func(addr string) {
-		defer p.running.Done()
-		r, err := p.connect(ctx, addr, login)
-		select {
-		case results <- result{r, err}:
-		case <-ctx.Done():
-			if err == nil {
-				_ = r.conn.Close()
-			}
-		}
-	}
-	stagger := time.NewTimer(0)
-	defer stagger.Stop()
-	started, failed := 0, 0
-	for {
-		select {
-		case <-stagger.C:
-			if started < len(addrs) {
-				p.running.Add(1)
-				go attempt(addrs[started])
-				started++
-				stagger.Reset(dialStagger)
-			}
-		case r := <-results:
-			if r.err == nil {
-				p.table.learnVersions(r.addr, r.versions)
-				p.health.clear(r.addr)
-				return r.dialResult, nil
-			}
-			if failed++; failed == len(addrs) {
-				return r.dialResult, r.err
-			}
-			if started < len(addrs) {
-				stagger.Reset(0)
-			}
-		case <-ctx.Done():
-			if p.ctx.Err() == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				p.suspect(addrs[0], fmt.Errorf("no response within %v", dialTimeout))
-			}
-			return dialResult{addr: addrs[0]}, fmt.Errorf("connect to %s: %w", addrs[0], ctx.Err())
-		}
-	}
-}
-
-// connect dials addr, authenticates if login is set, and fetches the broker's API versions.
-func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialResult, err error) {
-	r.addr = addr
-	p.metrics.Add(tracing.UpstreamDials, 1)
-	conn, err := p.config.Dial(ctx, "tcp", addr)
-	if err == nil && p.table.isSelf(conn.RemoteAddr(), conn.LocalAddr()) {
-		_ = conn.Close()
-		err = errSelfLoop
-	}
-	if err != nil {
-		p.dialFailed(ctx, addr, err)
-		return r, fmt.Errorf("connect to %s: %w", addr, err)
-	}
-	disablePacing(conn)
-	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	step := "log in to"
-	if login && p.config.Authenticate != nil {
-		r.loginExpiry, err = p.config.Authenticate(ctx, conn, addr)
-	}
-	if err == nil {
-		step = "ApiVersions request to"
-		r.versions, err = negotiateVersions(conn)
-	}
-	if !stop() && (err == nil || errors.Is(err, net.ErrClosed)) {
-		err = fmt.Errorf("no response: %w", ctx.Err())
-	}
-	if err != nil {
-		_ = conn.Close()
-		p.dialFailed(ctx, addr, err)
-		return r, fmt.Errorf("%s %s: %w", step, addr, err)
-	}
-	r.conn = conn
-	return r, nil
-}
-
-func (p *Proxy) dialFailed(ctx context.Context, addr string, err error) {
-	if errors.Is(ctx.Err(), context.Canceled) {
-		return // no longer needed
-	}
-	p.metrics.Add(tracing.UpstreamDialsFailed, 1)
-	if errors.Is(err, errSelfLoop) {
-		p.warnings.WarnLimited("loop "+addr, 1, "refusing to connect to upstream address", "upstream", addr, "err", err)
-		return
-	}
-	p.suspect(addr, err)
-}
-
-// negotiateVersions fetches a broker's API versions. A broker that does not support the request's version responds in
-// v0 with UNSUPPORTED_VERSION (KIP-511), and the request is repeated in the broker's highest version.
-func negotiateVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
-	req := kmsg.NewPtrApiVersionsRequest()
-	req.ClientSoftwareName = "offset-sidecar"
-	req.ClientSoftwareVersion = "1"
-	for version := int16(4); ; {
-		req.SetVersion(version)
-		resp, err := exchangeVersions(conn, req)
-		if err != nil {
-			return nil, err
-		}
-		if resp.ErrorCode != kerr.UnsupportedVersion.Code {
-			return resp, kerr.ErrorForCode(resp.ErrorCode)
-		}
-		lower := int16(0)
-		for _, k := range resp.ApiKeys {
-			if k.ApiKey == keyApiVersions {
-				lower = k.MaxVersion
-			}
-		}
-		if lower >= version {
-			return nil, kerr.UnsupportedVersion
-		}
-		version = lower
-	}
-}
-
-func exchangeVersions(conn net.Conn, req *kmsg.ApiVersionsRequest) (*kmsg.ApiVersionsResponse, error) {
-	resp, err := wire.RoundTrip(conn, "offset-sidecar", req, maxVersionsBytes)
-	if other := (*wire.InvalidFrameError)(nil); errors.As(err, &other) {
-		return nil, fmt.Errorf("not a Kafka broker: %w", err)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return resp.(*kmsg.ApiVersionsResponse), nil
 }

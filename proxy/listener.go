@@ -1,0 +1,187 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// listener accepts client connections for one broker, or for bootstrapping if node is anyNode.
+type listener struct {
+	node         int32
+	lns          []net.Listener
+	dialFailures atomic.Int32 // consecutive failed dials
+
+	upstream atomic.Pointer[string] // the broker's address, readable without a lock; nil for the bootstrap listener
+}
+
+func (l *listener) close() {
+	for _, ln := range l.lns {
+		_ = ln.Close()
+	}
+}
+
+// failureDelay returns how long to wait before disconnecting a client whose broker is unreachable. Clients reset their
+// backoff whenever a connection opens, so without the delay they would reconnect in a tight loop.
+func (l *listener) failureDelay() time.Duration {
+	return min(failureDelayMin<<min(max(l.dialFailures.Load()-1, 0), 8), failureDelayMax)
+}
+
+func (l *listener) recordDial(err error) {
+	if err == nil {
+		l.dialFailures.Store(0)
+	} else {
+		l.dialFailures.Add(1)
+	}
+}
+
+// ParseListen parses --listen and --advertise-clients, and returns the address to bind and the host to advertise.
+//
+// An empty host, localhost and ::1 all become 127.0.0.1, which stands for both loopback addresses. Any other host is
+// returned unchanged. A loopback address is advertised as it is by default; any other requires advertise.
+func ParseListen(listen, advertise string) (host string, port int, advertised string, err error) {
+	host, portText, err := net.SplitHostPort(listen)
+	if err != nil {
+		return "", 0, "", fmt.Errorf("--listen %s: %w", listen, err)
+	}
+	if port, err = strconv.Atoi(portText); err != nil || port < 0 || port > 1<<16-1 {
+		return "", 0, "", fmt.Errorf("--listen %s: invalid port %q", listen, portText)
+	}
+	if ip := net.ParseIP(host); host == "" || strings.EqualFold(host, "localhost") || ip.Equal(net.IPv6loopback) {
+		host = loopback
+	}
+	switch {
+	case net.ParseIP(host).IsLoopback():
+		return host, port, cmp.Or(advertise, host), nil
+	case advertise == "":
+		return "", 0, "", fmt.Errorf("--listen %s accepts remote clients without encryption or authentication: "+
+			"listen on 127.0.0.1, or set --advertise-clients HOST to the name that they should connect to", listen)
+	}
+	return host, port, advertise, nil
+}
+
+// checkSelfLoop returns an error if --upstream points at the bootstrap listener. Loops through broker listeners are
+// detected when dialing.
+func (p *Proxy) checkSelfLoop() error {
+	for _, seed := range p.config.Upstream {
+		host, port, err := net.SplitHostPort(seed)
+		if err != nil || p.basePort == 0 || port != strconv.Itoa(p.basePort) {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(p.ctx, time.Second)
+		ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
+		cancel()
+		if err != nil {
+			continue
+		}
+		for _, ip := range ips {
+			listenIP := net.ParseIP(p.listenHost)
+			isSelf := p.listenHost == loopback && ip.Equal(net.IPv6loopback) ||
+				listenIP != nil && listenIP.Equal(ip) ||
+				listenIP.IsUnspecified() && ip.IsLoopback()
+			if isSelf {
+				return fmt.Errorf("--upstream %s is this sidecar's own --listen %s: "+
+					"set --upstream to the Kafka brokers", seed, p.config.Listen)
+			}
+		}
+	}
+	return nil
+}
+
+// bind listens on a port of the configured host, or on any port if port is 0. For the loopback host it listens on both
+// 127.0.0.1 and ::1.
+func (p *Proxy) bind(port int) ([]net.Listener, int, error) {
+	first, err := p.config.Listener("tcp", net.JoinHostPort(p.listenHost, strconv.Itoa(port)))
+	if err != nil {
+		return nil, 0, err
+	}
+	if addr, ok := first.Addr().(*net.TCPAddr); ok {
+		port = addr.Port
+	}
+	lns := []net.Listener{first}
+	if p.listenHost != loopback {
+		return lns, port, nil
+	}
+	second, err := p.config.Listener("tcp", net.JoinHostPort("::1", strconv.Itoa(port)))
+	switch {
+	case err == nil:
+		lns = append(lns, second)
+	case errors.Is(err, syscall.EADDRINUSE):
+		p.warnings.WarnLimited(fmt.Sprint("ipv6 ", port), 1, "port is in use on ::1", "port", port,
+			"hint", "configure clients with 127.0.0.1 instead of localhost")
+	default: // IPv6 is unavailable
+	}
+	return lns, port, nil
+}
+
+// accept starts accepting on all addresses of a listener.
+func (p *Proxy) accept(l *listener) {
+	for _, ln := range l.lns {
+		p.running.Add(1)
+		go p.acceptFrom(l, ln)
+	}
+}
+
+func (p *Proxy) acceptFrom(l *listener, ln net.Listener) {
+	defer p.running.Done()
+	backoff := acceptBackoffMin
+	for {
+		client, err := ln.Accept()
+		switch {
+		case err == nil:
+			backoff = acceptBackoffMin
+			disablePacing(client)
+			p.serve(l, client)
+		case errors.Is(err, net.ErrClosed) || p.ctx.Err() != nil || !isNetworkError(err):
+			return
+		default: // out of file descriptors, or the client has already disconnected
+			p.warnings.WarnLimited("accept "+ln.Addr().String(), 1, "cannot accept client connection, retrying",
+				"addr", ln.Addr(), "err", err)
+			select {
+			case <-time.After(backoff):
+			case <-p.ctx.Done():
+			}
+			backoff = min(2*backoff, acceptBackoffMax)
+		}
+	}
+}
+
+// isNetworkError reports whether err is a network error, which may be temporary, as opposed to the end of a listener.
+func isNetworkError(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op)
+}
+
+// maintainListeners retries failed binds and frees the ports of expired brokers until the proxy stops.
+func (p *Proxy) maintainListeners() {
+	defer p.running.Done()
+	delay := time.Second
+	for {
+		timer := time.NewTimer(delay)
+		select {
+		case <-timer.C:
+		case <-p.rebind:
+			timer.Stop()
+			delay = time.Second
+			continue
+		case <-p.ctx.Done():
+			timer.Stop()
+			return
+		}
+		delay = p.table.maintain(time.Now())
+	}
+}
+
+func (p *Proxy) scheduleRebind() {
+	select {
+	case p.rebind <- struct{}{}:
+	default:
+	}
+}
