@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -11,30 +12,30 @@ import (
 // Ask sends one of the sidecar's own requests to the active coordinator, local or remote, by the same path as a
 // client's request, and returns the response.
 func (p *Proxy) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	woken, name := make(chan struct{}, 1), "offset-sidecar"
-	wake := func() {
-		select {
-		case woken <- struct{}{}:
-		default:
-		}
-	}
+	woken := make(chan struct{}, 1)
+	wake := func() { signal(woken) }
+	callerGone := func() bool { return ctx.Err() != nil }
 	s := new(session)
-	s.init(p, anyNode, "", wake, func() bool { return ctx.Err() != nil })
+	s.init(p, anyNode, "", wake, callerGone)
 	defer s.end()
-	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(name)).AppendRequest(nil, req, 0)
-	c := s.submit(req, frame[4:], &name, 0, nil)
+
+	clientID := "offset-sidecar"
+	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(nil, req, 0)
+	c := s.submit(req, frame[4:], &clientID, 0, nil)
+
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		a, until, err := c.result(time.Now())
+		result, until, err := c.poll(time.Now())
 		switch {
 		case err != nil:
 			return nil, err
-		case a.response != nil:
-			return a.response, nil
-		case a.frame != nil:
-			return wire.DecodeResponse(req.Key(), req.GetVersion(), a.frame)
+		case result.response != nil:
+			return result.response, nil
+		case result.frame != nil:
+			return wire.DecodeResponse(req.Key(), req.GetVersion(), result.frame)
 		}
+
 		if !until.IsZero() {
 			timer.Reset(time.Until(until))
 		}
@@ -45,4 +46,14 @@ func (p *Proxy) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error
 			return nil, ctx.Err()
 		}
 	}
+}
+
+var errNoActive = errors.New("no other sidecar is active")
+
+// AskOther is like Ask, but fails immediately unless another sidecar is active and reachable.
+func (p *Proxy) AskOther(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if p.target().link == nil {
+		return nil, errNoActive
+	}
+	return p.Ask(ctx, req)
 }

@@ -15,8 +15,13 @@ func (p *Proxy) backend() *Backend { return p.current.Load() }
 // Replace switches to another Backend after a recovery. The previous one must have stopped. Clients stay connected,
 // and their pending group requests get a retriable error.
 func (p *Proxy) Replace(next Backend) {
+	// This comes first, so that a session that sees the new coordinator also sees that its calls are not meant for it.
+	p.clusterChanges.Add(1)
+
 	next.replaced = make(chan struct{})
-	p.epoch.Add(1)
-	close(p.current.Swap(&next).replaced)
+	previous := p.current.Swap(&next)
+	close(previous.replaced)
+
+	// The new store does not have the broker table yet.
 	p.table.saveAll()
 }

@@ -76,7 +76,7 @@ func (f *forwarder) followActive() {
 		term, node, changed := b.Peers.Active()
 		if id := b.Peers.LogID(); id != cluster { // a sidecar without a replica changes clusters without a Replace
 			if cluster != [16]byte{} {
-				p.epoch.Add(1)
+				p.clusterChanges.Add(1)
 			}
 			cluster = id
 		}

@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 var (
@@ -227,10 +229,7 @@ func (o outgoing) append(out []byte) []byte {
 		m.Term, m.Session, m.Number = o.stream.link.peer.term, s.client.Session, o.stream.number
 		m.Host, m.Listener = s.client.Host, s.listenerNode
 	case wire.PeerRequest:
-		left := o.call.timeout
-		if !o.call.deadlineOnlyIfQueued {
-			left = max(0, time.Until(o.call.deadline))
-		}
+		left := o.call.timeout.remaining()
 		m.Ordinal, m.Deadline, m.Trace, m.Frame = o.call.ordinal, uint32(left.Milliseconds()), o.trace, o.call.frame
 	}
 	if o.stream != nil {
@@ -342,6 +341,18 @@ func (l *link) handleResponse(st *stream, m *wire.PeerMessage) error {
 			"peer", l.peer.node, "client", st.session.client.Host, "err", string(m.Frame))
 	}
 	return st.session.receive(st, m)
+}
+
+// refusalCode returns the error code that a client gets for a request that the active sidecar has refused.
+func refusalCode(refusal *wire.PeerMessage, req kmsg.Request) int16 {
+	switch {
+	case peerTooOld(refusal):
+		return kerr.CoordinatorLoadInProgress.Code
+	case refusal.Error == kerr.CoordinatorNotAvailable.Code:
+		// An overloaded peer has not decoded the request, so it could not choose the code that suits its type.
+		return api.TimeoutCode(req)
+	}
+	return refusal.Error
 }
 
 // peerTooOld reports whether the active sidecar rejected a request as not meant for the coordinator. This sidecar

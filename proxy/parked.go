@@ -2,42 +2,37 @@ package proxy
 
 import "sync"
 
-// parkedSessions is the set of sessions that wait for an active coordinator.
+// parkedSessions is the set of sessions that wait for an active coordinator. It is safe for concurrent use.
 type parkedSessions struct {
 	mu       sync.Mutex
 	sessions map[*session]struct{}
 	wake     chan struct{} // capacity 1
 }
 
-func (h *parkedSessions) add(s *session) {
-	h.mu.Lock()
-	if h.sessions == nil {
-		h.sessions = map[*session]struct{}{}
+func (p *parkedSessions) add(s *session) {
+	p.mu.Lock()
+	if p.sessions == nil {
+		p.sessions = map[*session]struct{}{}
 	}
-	h.sessions[s] = struct{}{}
-	h.mu.Unlock()
-	h.notify()
+	p.sessions[s] = struct{}{}
+	p.mu.Unlock()
+	p.notify()
 }
 
 // notify wakes resumeSessions.
-func (h *parkedSessions) notify() {
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
+func (p *parkedSessions) notify() { signal(p.wake) }
+
+func (p *parkedSessions) remove(s *session) {
+	p.mu.Lock()
+	delete(p.sessions, s)
+	p.mu.Unlock()
 }
 
-func (h *parkedSessions) remove(s *session) {
-	h.mu.Lock()
-	delete(h.sessions, s)
-	h.mu.Unlock()
-}
-
-func (h *parkedSessions) takeAll() map[*session]struct{} {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	all := h.sessions
-	h.sessions = nil
+func (p *parkedSessions) takeAll() map[*session]struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := p.sessions
+	p.sessions = nil
 	return all
 }
 
@@ -47,7 +42,7 @@ func (p *Proxy) resumeSessions() {
 	for {
 		b := p.backend()
 		status := b.Coordinator.Status()
-		if p.target() != (target{}) {
+		if p.target().exists() {
 			for s := range p.parked.takeAll() {
 				s.resume()
 			}

@@ -115,13 +115,13 @@ type Upstream interface {
 
 // Proxy serves Kafka clients. Its methods may be called from any goroutine.
 type Proxy struct {
-	config   Config
-	current  atomic.Pointer[Backend]
-	epoch    atomic.Uint64 // how often the sidecar has changed clusters
-	upstream Upstream
-	metrics  *tracing.Metrics
-	logger   *slog.Logger
-	warnings tracing.Warnings
+	config         Config
+	current        atomic.Pointer[Backend]
+	clusterChanges atomic.Uint64 // how often the sidecar has changed clusters
+	upstream       Upstream
+	metrics        *tracing.Metrics
+	logger         *slog.Logger
+	warnings       tracing.Warnings
 
 	listenHost    string
 	advertiseHost string
@@ -329,6 +329,14 @@ func (p *Proxy) removeConn(c *conn) {
 	p.metrics.Add(tracing.ConnectionsOpen, -1)
 	select {
 	case p.connClosed <- struct{}{}:
+	default:
+	}
+}
+
+// signal wakes the goroutine that receives from wake, which has capacity 1. It never blocks.
+func signal(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
 	default:
 	}
 }

@@ -102,7 +102,7 @@ func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) erro
 		return err
 	}
 	c.inflight.writerWaiting.Store(true)
-	if c.shouldWake(s, !until.IsZero()) {
+	if c.shouldWake(s, until) {
 		return nil
 	}
 	var expired <-chan time.Time
@@ -183,12 +183,12 @@ func (c *conn) watchUpstream(l *upstreamConn) error {
 }
 
 // shouldWake rechecks the wait condition after writerWaiting is set, so that no wakeup is lost.
-func (c *conn) shouldWake(s *slot, hasTimer bool) bool {
+func (c *conn) shouldWake(s *slot, until time.Time) bool {
 	switch {
 	case s == nil:
 		return c.inflight.oldest() != nil || c.inflight.ended.Load() || c.upstreamToWatch() != nil
 	case s.kind == slotCoordinator:
-		return s.call.done(hasTimer)
+		return s.call.shouldWakeWaiter(until)
 	}
 	return false // all other events arrive on a channel
 }
@@ -235,7 +235,7 @@ func (c *conn) respond(s *slot) error {
 func (c *conn) respondFromCoordinator(s *slot) error {
 	began := time.Now()
 	for now := began; ; now = time.Now() {
-		result, until, err := s.call.result(now)
+		result, until, err := s.call.poll(now)
 		if result.empty() {
 			if err == nil {
 				err = c.waitForWork(s, nil, until)

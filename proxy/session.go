@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"encoding/binary"
 	"slices"
 	"sync"
 	"time"
@@ -12,7 +11,6 @@ import (
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -23,135 +21,151 @@ var processStart = time.Now()
 // while no coordinator is active. Those that a coordinator returns unanswered are resent in order, ahead of newer ones.
 type session struct {
 	proxy        *Proxy
-	wake         func()      // called when a call may have a result
+	wake         func()      // called when a call may have an outcome or a new deadline
 	clientGone   func() bool // reports whether the client has disconnected, even with requests unread
 	listenerNode int32       // the node id of the client's listener
-	client       core.Client
-	// rebalanceTimeout comes from the latest JoinGroup. It is owned by the reader goroutine.
+	client       core.Client // only its ID changes, under mu
+
+	// rebalanceTimeout comes from the latest JoinGroup, since SyncGroup has none. It is owned by the reader goroutine.
 	rebalanceTimeout time.Duration
 
-	// sendMu is held while requests are submitted, to keep them in order. Responses need only mu, so the coordinator's
-	// loop, which delivers them, never blocks on its own full queue.
+	// sendMu is held while requests are submitted, to keep them in order. It is taken before mu. Responses need only
+	// mu, so the coordinator's loop, which delivers them, never blocks on its own full queue.
 	sendMu sync.Mutex
 
-	mu             sync.Mutex
-	ordinal        uint64
-	pending        []*call // unanswered, oldest first
-	inFlight       int     // calls at the target, including those that have timed out
-	sentTo         target  // where they were sent
-	targetInactive bool    // that target returned a call, so it is no longer active
-	closed         bool
-	stream         *stream // the current stream, if any
-	streamsOpened  uint64  // opened so far
+	mu          sync.Mutex // guards the fields below, and the state of the calls
+	lastOrdinal uint64
+	pending     []*call // unanswered, whether queued or in flight; oldest first
+	delivery    delivery
+	closed      bool // nothing more is sent
 }
 
-func (s *session) init(p *Proxy, listener int32, host string, wake func(), gone func() bool) {
-	s.proxy, s.wake, s.clientGone = p, wake, gone
-	s.listenerNode = listener
+func (s *session) init(p *Proxy, listenerNode int32, host string, wake func(), clientGone func() bool) {
+	s.proxy = p
+	s.wake = wake
+	s.clientGone = clientGone
+	s.listenerNode = listenerNode
 	s.client.Host = host
 	s.client.Session = core.Session(uuid.New()).WithStart(processStart)
 }
 
-// submit queues a request and sends it if a coordinator is active. frame has no size prefix. The caller ends span.
+// submit queues a request and sends it if a coordinator is active. frame has no size prefix. The call frees the
+// admitted bytes, and the caller ends span.
 func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admitted int, span *tracing.Span) *call {
-	timeout, onlyWhileQueued := s.timeoutFor(req)
+	if join, ok := req.(*kmsg.JoinGroupRequest); ok {
+		s.rebalanceTimeout = rebalanceTimeoutOf(join)
+	}
+
 	c := &call{
-		session:              s,
-		request:              req,
-		epoch:                s.proxy.epoch.Load(),
-		admittedBytes:        admitted,
-		timeout:              timeout,
-		deadline:             time.Now().Add(timeout),
-		deadlineOnlyIfQueued: onlyWhileQueued,
-		span:                 span,
+		session:        s,
+		request:        req,
+		clusterChanges: s.proxy.clusterChanges.Load(),
+		admittedBytes:  admitted,
+		timeout:        s.timeoutFor(req),
+		span:           span,
 	}
 	if s.proxy.backend().Peers != nil {
 		c.frame = frame
 	}
+
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()
+
 	s.mu.Lock()
-	if clientID == nil {
-		s.client.ID = ""
-	} else if s.client.ID != *clientID {
-		s.client.ID = *clientID
-	}
-	s.ordinal++
-	c.ordinal = s.ordinal
+	updateClientID(&s.client, clientID)
+	s.lastOrdinal++
+	c.ordinal = s.lastOrdinal
 	s.pending = append(s.pending, c)
 	s.mu.Unlock()
+
 	s.sendQueued()
 	return c
 }
 
-// sendQueued sends all queued requests to the current target. It does nothing while requests are in flight to a
-// previous target, and parks the session if there is no target. The caller holds sendMu.
+// updateClientID sets a client's id to that of its latest request header, where it may be null.
+func updateClientID(client *core.Client, id *string) {
+	if id == nil {
+		client.ID = ""
+	} else if client.ID != *id {
+		client.ID = *id
+	}
+}
+
+// sendQueued sends all queued calls to the active coordinator, or parks the session if there is none. It does nothing
+// while they could overtake calls in flight: the last of those to return triggers another attempt. The caller holds
+// sendMu.
 func (s *session) sendQueued() {
 	to := s.proxy.target()
-	if to == (target{}) {
+	if !to.exists() {
 		s.park()
 		return
 	}
+
 	s.mu.Lock()
-	if s.closed || s.inFlight > 0 && (s.targetInactive || s.sentTo != to) {
-		s.mu.Unlock() // the last call to return triggers another attempt
+	if s.closed || !s.delivery.maySendTo(to) {
+		s.mu.Unlock()
 		return
 	}
-	if s.failOutdated() {
+
+	anyFailed := s.failCallsForOtherCluster()
+	if anyFailed {
 		defer s.wake()
 	}
-	var stale *stream
-	if s.targetInactive || s.sentTo != to { // the previous target is no longer active
-		stale, s.stream = s.stream, nil
-	}
-	s.sentTo = to
-	s.targetInactive = false
-	var scratch [4]*call
-	batch := scratch[:0]
+
+	stale := s.delivery.switchTo(to)
+	batch := make([]*call, 0, 4)
 	for _, c := range s.pending {
-		if !c.inFlight {
-			if c.everSent {
-				s.proxy.metrics.Add(tracing.ResentRequests, 1)
-			}
-			c.inFlight, c.everSent = true, true
-			s.inFlight++
-			s.proxy.traceHop(c, to)
+		if !c.isInFlight() {
+			s.delivery.begin(c)
 			batch = append(batch, c)
 		}
 	}
+
+	var toPeer *stream
 	if to.link != nil {
-		if s.stream == nil {
-			s.streamsOpened++
-			s.stream = &stream{link: to.link, session: s, number: s.streamsOpened}
-		}
-		st := s.stream
-		st.calls = append(st.calls, batch...)
-		s.mu.Unlock()
-		stale.close()
-		to.link.send(st, batch)
-		return
+		toPeer = s.delivery.ensureStream(s)
+		toPeer.addCalls(batch)
 	}
 	client := s.client
 	s.mu.Unlock()
+
+	// Sending can return a call at once, which needs mu.
 	stale.close()
+	if toPeer != nil {
+		to.link.send(toPeer, batch)
+	} else {
+		s.sendLocally(batch, client, to.term)
+	}
+}
+
+// sendLocally submits calls to this sidecar's coordinator. The caller holds sendMu, but not mu.
+func (s *session) sendLocally(batch []*call, client core.Client, term uint64) {
 	for _, c := range batch {
 		client.Ordinal = c.ordinal
 		s.proxy.submit(&coordinator.Request{
-			Body: c.request, Client: client, Term: to.term, Deadline: c.fixedDeadline(), Span: c.span, Done: c.onResponse,
+			Body:     c.request,
+			Client:   client,
+			Term:     term,
+			Deadline: c.timeout.deadlineAtCoordinator(),
+			Span:     c.span,
+			Done:     c.onResponse,
 		})
 	}
 }
 
-// failOutdated fails the queued requests that were meant for another cluster, and reports whether there were any. This
-// one could not detect duplicates, and an old commit could undo a rewind. The caller holds mu.
-func (s *session) failOutdated() (failed bool) {
+// failCallsForOtherCluster fails the queued calls that arrived before the sidecar changed clusters, and reports whether
+// there were any. The new cluster could not detect duplicates, and an old commit could undo a rewind. The caller holds
+// mu.
+func (s *session) failCallsForOtherCluster() (anyFailed bool) {
+	// The loop runs backward because failing a call removes it from pending.
 	for i := len(s.pending) - 1; i >= 0; i-- {
-		if c := s.pending[i]; !c.inFlight && c.epoch != s.proxy.epoch.Load() {
+		c := s.pending[i]
+		if !c.isInFlight() && c.clusterChanges != s.proxy.clusterChanges.Load() {
 			s.failRetriable(c)
-			failed = true
+			anyFailed = true
 		}
 	}
-	return failed
+	return anyFailed
 }
 
 // failRetriable completes a call with Kafka's timeout error. The caller holds mu.
@@ -161,94 +175,109 @@ func (s *session) failRetriable(c *call) {
 	s.complete(c, outcome{response: api.ErrorResponse(c.request, code)})
 }
 
-// finishAttempt records that an in-flight call was answered, or returned unanswered. The caller holds mu.
-func (s *session) finishAttempt(c *call, result outcome, returned bool) {
-	s.inFlight--
-	c.inFlight = false
-	if returned {
-		c.forwardSpan.Fail("not_active")
-	}
+// acceptResponse completes a call in flight with the coordinator's response. The caller holds mu.
+func (s *session) acceptResponse(c *call, response outcome) {
+	s.delivery.end(c)
 	c.forwardSpan.End()
-	if !returned {
-		s.complete(c, result)
-		return
-	}
-	s.targetInactive = true
-	// The next active sidecar repeats a KIP-848 assignment, but does not track those of share or streams groups.
-	// Unlike Kafka: their heartbeats get COORDINATOR_LOAD_IN_PROGRESS instead of a broken connection. Clients then send
-	// a full heartbeat.
+	s.complete(c, response)
+}
+
+// requeue takes back a call in flight whose target will not respond. If the call is still pending, it goes to the next
+// coordinator. The caller holds mu.
+func (s *session) requeue(c *call) {
+	s.delivery.endUnanswered(c)
+	c.forwardSpan.Fail("not_active")
+	c.forwardSpan.End()
+
+	// The lost response may have carried an assignment. The next active sidecar repeats a KIP-848 assignment, but does
+	// not track those of share or streams groups. Unlike Kafka: their heartbeats get COORDINATOR_LOAD_IN_PROGRESS
+	// instead of a broken connection. Clients then send a full heartbeat.
 	if api.TraitsOf(c.request).UpstreamOnly() && api.IsIncrementalHeartbeat(c.request) {
 		s.complete(c, outcome{response: api.ErrorResponse(c.request, api.TimeoutCode(c.request))})
 		return
 	}
-	s.freeAdmission(c)
-	if c.deadlineOnlyIfQueued { // time spent at the coordinator does not count
-		c.deadline = time.Now().Add(c.timeout)
-	}
+
+	// Only the attempt may have kept the request in memory, if the call has timed out or the session has closed.
+	c.freeAdmission()
+	c.timeout.onRequeue()
 }
 
-// needsResend reports whether requests are queued and none is in flight. The caller holds mu.
-func (s *session) needsResend() bool { return s.inFlight == 0 && !s.closed && len(s.pending) > 0 }
-
-// park registers the session to be resumed once a coordinator is active, unless it is closed.
-func (s *session) park() {
-	s.proxy.parked.add(s)
-	s.mu.Lock()
-	closed := s.closed
+// unlockAndNotify releases mu after calls have come back, and wakes their waiter. If they were the last in flight, it
+// parks the session, so that resumeSessions sends those that are queued. The caller may be the coordinator's loop,
+// which must not send.
+func (s *session) unlockAndNotify() {
+	needsResend := s.delivery.isIdle() && !s.closed && len(s.pending) > 0
 	s.mu.Unlock()
-	if closed { // drop may have run before the add
-		s.proxy.parked.remove(s)
+
+	if needsResend {
+		s.park()
 	}
+	s.wake()
 }
 
-// complete stores a call's outcome, unless it already has one. The caller holds mu.
+// complete stores a call's outcome, unless it already has one. The call is never sent again. The caller holds mu.
 func (s *session) complete(c *call, result outcome) {
-	if c.answered {
-		s.freeAdmission(c)
-		return
-	}
-	c.answered = true
-	c.outcome = result
-	s.freeAdmission(c)
+	c.setOutcome(result)
+	c.freeAdmission()
 	if i := slices.Index(s.pending, c); i >= 0 {
 		s.pending = slices.Delete(s.pending, i, i+1)
 	}
 }
 
-// drop closes the session and discards its queued requests. Requests in flight may still be answered.
-func (s *session) drop() {
+// receive applies a peer's response to its call. It ignores responses on a stream that has been detached, whose calls
+// were requeued or given up. An error closes the link.
+func (s *session) receive(st *stream, m *wire.PeerMessage) error {
 	s.mu.Lock()
-	s.closed = true
-	for _, c := range s.pending {
-		s.freeAdmission(c)
+	if s.delivery.stream != st {
+		s.mu.Unlock()
+		return nil
 	}
-	s.pending = nil
-	var stale *stream
-	if s.inFlight == 0 {
-		stale, s.stream = s.stream, nil
+
+	c, err := st.takeCall(m)
+	if err != nil {
+		s.mu.Unlock()
+		return err
 	}
-	s.mu.Unlock()
-	s.proxy.parked.remove(s)
-	stale.close()
-	s.wake()
+
+	switch m.Code {
+	case wire.PeerAnswered:
+		s.acceptResponse(c, outcome{frame: m.Frame})
+	case wire.PeerRefused:
+		s.acceptResponse(c, outcome{response: api.ErrorResponse(c.request, refusalCode(m, c.request))})
+	default:
+		s.requeue(c)
+	}
+	s.unlockAndNotify()
+	return nil
 }
 
-// end frees the session after its connection has closed. No other method may be called afterwards.
-func (s *session) end() {
-	s.drop()
+// requeueStream requeues the calls of a stream whose link has closed. Both link.close and link.send may call it for the
+// same stream, and only the first call has an effect.
+func (s *session) requeueStream(st *stream) {
 	s.mu.Lock()
-	stale := s.stream
-	s.stream = nil
-	if stale != nil {
-		for _, c := range stale.calls { // their responses are ignored from now on
-			s.inFlight--
-			c.inFlight = false
-			s.freeAdmission(c)
-		}
-		stale.calls = nil
+	if s.delivery.stream != st {
+		s.mu.Unlock()
+		return
 	}
+
+	s.delivery.detachStream()
+	for _, c := range st.takeAllCalls() {
+		s.requeue(c)
+	}
+	s.unlockAndNotify()
+}
+
+// park registers the session to be resumed once a coordinator is active, unless it is closed.
+func (s *session) park() {
+	s.proxy.parked.add(s)
+
+	// The check comes second, because a concurrent drop may have tried to remove the session before it was added.
+	s.mu.Lock()
+	closed := s.closed
 	s.mu.Unlock()
-	stale.close()
+	if closed {
+		s.proxy.parked.remove(s)
+	}
 }
 
 // resume sends the queued requests. It drops them if the client has disconnected, because the client may since have
@@ -263,64 +292,41 @@ func (s *session) resume() {
 	s.sendMu.Unlock()
 }
 
-// receive applies a peer's response to its call. It ignores responses on a stream that has ended.
-func (s *session) receive(st *stream, m *wire.PeerMessage) error {
+// drop closes the session and discards its queued requests. Requests in flight may still be answered.
+func (s *session) drop() {
 	s.mu.Lock()
-	if s.stream != st {
-		s.mu.Unlock()
-		return nil
+	s.closed = true
+	for _, c := range s.pending {
+		c.freeAdmission()
 	}
-	byOrdinal := func(c *call, ordinal uint64) int { return int(int64(c.ordinal - ordinal)) }
-	i, found := slices.BinarySearchFunc(st.calls, m.Ordinal, byOrdinal)
-	if !found {
-		s.mu.Unlock()
-		return errUnexpectedResponse
+	s.pending = nil
+
+	// A client that has only half-closed still reads responses, so the stream stays open while any are due.
+	var stale *stream
+	if s.delivery.isIdle() {
+		stale = s.delivery.detachStream()
 	}
-	c := st.calls[i]
-	var result outcome
-	switch m.Code {
-	case wire.PeerAnswered:
-		if len(m.Frame) < 4 || binary.BigEndian.Uint32(m.Frame) != binary.BigEndian.Uint32(c.frame[4:]) {
-			s.mu.Unlock()
-			return errUnexpectedResponse
-		}
-		result.frame = m.Frame
-	case wire.PeerRefused:
-		code := m.Error
-		if peerTooOld(m) {
-			code = kerr.CoordinatorLoadInProgress.Code
-		} else if code == kerr.CoordinatorNotAvailable.Code { // the peer has not decoded the request
-			code = api.TimeoutCode(c.request)
-		}
-		result.response = api.ErrorResponse(c.request, code)
-	}
-	st.calls = slices.Delete(st.calls, i, i+1)
-	s.finishAttempt(c, result, result.empty())
-	resend := s.needsResend()
 	s.mu.Unlock()
-	if resend {
-		s.park()
-	}
+
+	s.proxy.parked.remove(s)
+	stale.close()
 	s.wake()
-	return nil
 }
 
-// requeueStream requeues the calls of a stream whose link has closed.
-func (s *session) requeueStream(st *stream) {
+// end frees the session after its connection has closed. No other method may be called afterwards.
+func (s *session) end() {
+	s.drop()
+
+	// Calls at the local coordinator are freed when it responds. Those on a detached stream never come back.
 	s.mu.Lock()
-	if s.stream != st {
-		s.mu.Unlock()
-		return
+	stale := s.delivery.detachStream()
+	if stale != nil {
+		for _, c := range stale.takeAllCalls() {
+			s.delivery.end(c)
+			c.freeAdmission()
+		}
 	}
-	s.stream = nil
-	for _, c := range st.calls {
-		s.finishAttempt(c, outcome{}, true)
-	}
-	st.calls = nil
-	resend := s.needsResend()
 	s.mu.Unlock()
-	if resend {
-		s.park()
-	}
-	s.wake()
+
+	stale.close()
 }

@@ -153,19 +153,20 @@ func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, re
 	return attributes
 }
 
-// traceHop records a call's destination, and starts a child span if it is forwarded to another sidecar.
-func (p *Proxy) traceHop(c *call, to target) {
-	if !c.span.Traced() {
-		return
+// traceHop records a call's destination on its span. If that is another sidecar, it returns a new child span.
+func traceHop(span *tracing.Span, to target) *tracing.Span {
+	if !span.Traced() {
+		return nil
 	}
-	c.forwardSpan = nil
 	if to.link == nil {
-		c.span.Set(tracing.AttrRole.String(tracing.RoleActive))
-		return
+		span.Set(tracing.AttrRole.String(tracing.RoleActive))
+		return nil
 	}
-	c.span.Set(tracing.AttrRole.String(tracing.RoleForwarder))
-	c.forwardSpan = c.span.Child(tracing.SpanForward, time.Time{})
-	c.forwardSpan.Set(tracing.AttrPeer.String(to.link.peer.node), tracing.AttrTerm.Int64(int64(to.term)))
+
+	span.Set(tracing.AttrRole.String(tracing.RoleForwarder))
+	forward := span.Child(tracing.SpanForward, time.Time{})
+	forward.Set(tracing.AttrPeer.String(to.link.peer.node), tracing.AttrTerm.Int64(int64(to.term)))
+	return forward
 }
 
 // parent returns the trace context to send with a forwarded call.

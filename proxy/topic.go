@@ -2,9 +2,7 @@ package proxy
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
-	"errors"
 	"net"
 	"runtime/debug"
 	"slices"
@@ -27,8 +25,6 @@ const (
 	topicSendBuffer     = 64 << 10             // SO_SNDBUF; the default of up to 4 MiB counts as container memory
 	maxFetchPrefixBytes = 1 << 10              // upper bound on the bytes before the topics in a Fetch response
 )
-
-var errNoActive = errors.New("no other sidecar is active")
 
 // splitRequest is a request divided between the local offsets topic and the upstream. upstream may be nil.
 type splitRequest struct {
@@ -247,12 +243,4 @@ func (p *Proxy) submit(r *coordinator.Request) {
 		}()
 		response, done = p.config.Topic.AnswerPeer(p.ctx, r.Body)
 	})
-}
-
-// AskOther is like Ask, but fails immediately unless another sidecar is active and reachable.
-func (p *Proxy) AskOther(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	if p.target().link == nil {
-		return nil, errNoActive
-	}
-	return p.Ask(ctx, req)
 }
