@@ -12,18 +12,9 @@ import (
 )
 
 const (
-	linkDialTimeout   = 3 * time.Second // for connecting to the active sidecar, including the handshake
-	linkBackoffMin    = 20 * time.Millisecond
-	linkBackoffMax    = time.Second
-	linkPauseMin      = 2 * time.Millisecond // pause after the peer reports that it is not active
-	linkPauseMax      = 100 * time.Millisecond
-	linkTick          = time.Second
-	linkPingAfter     = 2         // silent ticks with requests outstanding before a ping
-	linkSilentTicks   = 10        // silent ticks before the link is closed
-	peerFlushBytes    = 64 << 10  // buffered bytes that trigger a write to a peer
-	peerMaxIdleBuffer = 128 << 10 // largest write buffer kept for reuse; the active sidecar has one per peer
-	peerMaxIdleQueue  = 4096      // largest queue capacity kept for reuse, in messages
-	maxPeerResponse   = 256 << 20 // bytes; a larger response becomes an error
+	linkDialTimeout = 3 * time.Second // for connecting to the active sidecar, including the handshake
+	linkBackoffMin  = 20 * time.Millisecond
+	linkBackoffMax  = time.Second
 )
 
 // forwarder maintains a link to the active sidecar while another sidecar is active.
@@ -33,8 +24,8 @@ type forwarder struct {
 	linkCount atomic.Uint64 // links created so far
 	active    atomic.Pointer[activePeer]
 
-	mu   sync.Mutex // serializes updates of active
-	stop context.CancelFunc
+	mu   sync.Mutex         // guards stop, and serializes updates of active
+	stop context.CancelFunc // ends the current maintainLink
 }
 
 // activePeer is an immutable snapshot of the active sidecar and the link to it, if one is up.
@@ -58,7 +49,7 @@ func (f *forwarder) target(localStatus coordinator.Status) target {
 	switch {
 	case localStatus.Active && localStatus.Term >= current.term:
 		return target{term: localStatus.Term}
-	case current.link != nil && !current.link.paused.Load():
+	case current.link != nil && !current.link.pause.isActive():
 		return target{term: current.term, link: current.link}
 	}
 	return target{}
@@ -69,32 +60,43 @@ func (f *forwarder) target(localStatus coordinator.Status) target {
 func (f *forwarder) followActive() {
 	p := f.proxy
 	defer p.running.Done()
-	defer func() { f.switchTo(activePeer{}) }()
-	for cluster := ([16]byte{}); ; {
-		b := p.backend()
-		status := b.Coordinator.Status()
-		term, node, changed := b.Peers.Active()
-		if id := b.Peers.LogID(); id != cluster { // a sidecar without a replica changes clusters without a Replace
-			if cluster != [16]byte{} {
-				p.clusterChanges.Add(1)
-			}
-			cluster = id
+	defer f.switchTo(activePeer{})
+
+	var unknownCluster [16]byte
+	cluster := unknownCluster
+	for {
+		backend := p.backend()
+		status := backend.Coordinator.Status()
+		term, node, changed := backend.Peers.Active()
+
+		// A sidecar without a replica changes clusters without a Replace, so only the log id shows it.
+		latest := backend.Peers.LogID()
+		if cluster != unknownCluster && latest != cluster {
+			p.clusterChanges.Add(1)
 		}
-		if node == b.Node || status.Active && status.Term >= term {
+		cluster = latest
+
+		// If the local coordinator and the peers disagree, the higher term wins.
+		isLocallyActive := status.Active && status.Term >= term
+		if node == backend.Node || isLocallyActive {
 			node = ""
 		}
 		f.switchTo(activePeer{term: term, node: node})
+
 		select {
 		case <-status.Changed:
 		case <-changed:
-		case <-b.replaced:
-			cluster = [16]byte{}
+		case <-backend.replaced:
+			// Replace has already counted this change of clusters.
+			cluster = unknownCluster
 		case <-p.ctx.Done():
 			return
 		}
 	}
 }
 
+// switchTo records which sidecar is active. If that is news, it closes the link to the previous one, starts dialing the
+// new one if it is a peer, and has the parked sessions try again.
 func (f *forwarder) switchTo(to activePeer) {
 	f.mu.Lock()
 	old := f.active.Load()
@@ -107,7 +109,8 @@ func (f *forwarder) switchTo(to activePeer) {
 	to.generation = old.generation + 1
 	f.active.Store(&to)
 	if to.node != "" {
-		f.proxy.backend().Coordinator.SetSilence(nil) // an older version sends no reports
+		// An older version sends no reports, so the previous active sidecar's must not stay in effect.
+		f.proxy.backend().Coordinator.SetSilence(nil)
 		var ctx context.Context
 		ctx, f.stop = context.WithCancel(f.proxy.ctx)
 		f.proxy.running.Add(1)
@@ -115,26 +118,28 @@ func (f *forwarder) switchTo(to activePeer) {
 	}
 	f.mu.Unlock()
 	if old.link != nil {
-		old.link.close(fmt.Errorf("superseded by term %d", to.term))
+		old.link.close(fmt.Errorf("the active sidecar has changed in term %d", to.term))
 	}
 	f.proxy.parked.notify()
 }
 
-// setLink replaces the link from with l, which may be nil. It returns false if the active sidecar or the link has
-// changed in the meantime.
-func (f *forwarder) setLink(to activePeer, from, l *link) bool {
+// setLink replaces peer's link old with next; either may be nil. It returns false if the active sidecar or its link has
+// changed in the meantime, so that a late dial or close cannot disturb a newer link.
+func (f *forwarder) setLink(peer activePeer, old, next *link) bool {
 	f.mu.Lock()
 	current := f.active.Load()
-	ok := current.generation == to.generation && current.link == from
-	if ok {
-		to.link = l
-		f.active.Store(&to)
+	if current.generation != peer.generation || current.link != old {
+		f.mu.Unlock()
+		return false
 	}
+	peer.link = next
+	f.active.Store(&peer)
 	f.mu.Unlock()
-	if ok && l != nil {
+
+	if next != nil {
 		f.proxy.parked.notify()
 	}
-	return ok
+	return true
 }
 
 // linkWarnAfter is how long dials may fail without a warning. An active sidecar that exits closes its port before the
@@ -145,36 +150,45 @@ const linkWarnAfter = 2 * time.Second
 func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 	p := f.proxy
 	defer p.running.Done()
-	lost := time.Now()
-	for delay, next := time.Duration(0), time.Duration(0); ; {
+
+	lostAt := time.Now()
+	var delay time.Duration
+	for {
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
 			return
 		}
-		delay = max(next, linkBackoffMin)
-		next = min(2*delay, linkBackoffMax)
+		delay = min(max(2*delay, linkBackoffMin), linkBackoffMax)
+
 		dialCtx, cancel := context.WithTimeout(ctx, linkDialTimeout)
 		conn, err := p.backend().Peers.Dial(dialCtx, to.node)
 		cancel()
 		if err != nil {
-			if ctx.Err() == nil && time.Since(lost) > linkWarnAfter {
+			if ctx.Err() == nil && time.Since(lostAt) > linkWarnAfter {
 				p.warnings.WarnLimited("link "+to.node, 1, "active sidecar is unreachable, retrying",
 					"peer", to.node, "err", err)
 			}
 			continue
 		}
+
 		disablePacing(conn)
 		l := newLink(f, to, conn)
-		if !f.setLink(to, nil, l) {
+		isStillActive := f.setLink(to, nil, l)
+		if !isStillActive {
 			_ = conn.Close()
 			return
 		}
+
 		l.run()
-		lost = time.Now()
-		f.setLink(to, l, nil)      // a concurrent close may not have cleared it yet, which would block the next link
-		if l.everAnswered.Load() { // the link worked, so redial immediately
-			delay, next = 0, 0
+		lostAt = time.Now()
+
+		// A concurrent close may not have withdrawn the link yet, which would block the next one.
+		f.setLink(to, l, nil)
+
+		// Only a link that has worked resets the backoff. A peer might accept connections and close them at once.
+		if l.everAnswered.Load() {
+			delay = 0
 		}
 	}
 }

@@ -17,6 +17,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+const (
+	linkTick        = time.Second
+	linkPingAfter   = 2  // silent ticks with requests outstanding before a ping
+	linkSilentTicks = 10 // silent ticks before the link is closed
+)
+
 var (
 	errLinkSilent         = errors.New("peer is not responding")
 	errUnexpectedResponse = errors.New("response matches no request")
@@ -28,17 +34,14 @@ type link struct {
 	peer              activePeer
 	number            uint64 // sequence number within this process
 	conn              net.Conn
-	paused            atomic.Bool   // temporarily accepts no new requests
+	pause             linkPause
 	receivedSinceTick atomic.Bool   // a message has arrived since the last tick
 	everAnswered      atomic.Bool   // at least one request has succeeded
 	wake              chan struct{} // capacity 1; wakes the writer
 	done              chan struct{} // closed by close
 
-	// Owned by the reader goroutine.
-	pauseBackoff time.Duration
-
-	mu           sync.Mutex
-	dead         bool
+	mu           sync.Mutex // guards the fields below
+	closed       bool
 	streams      map[uint32]*stream
 	lastStreamID uint32
 	pending      int // requests sent and not yet answered
@@ -47,12 +50,12 @@ type link struct {
 	queue []outgoing
 }
 
-// outgoing is a message to be written.
+// outgoing is a message in a link's queue.
 type outgoing struct {
-	kind   wire.PeerKind
-	stream *stream
-	call   *call
-	trace  []byte // the call's trace context; without a stream, the whole encoded message
+	kind    wire.PeerKind
+	stream  *stream // set for PeerOpen, PeerRequest and PeerClose
+	call    *call   // set for PeerRequest
+	payload []byte  // the call's trace context, or the whole encoded message if it was posted
 }
 
 func newLink(f *forwarder, to activePeer, conn net.Conn) *link {
@@ -70,6 +73,7 @@ func (l *link) run() {
 	p := l.forwarder.proxy
 	p.metrics.Add(tracing.ForwardLinks, 1)
 	p.logger.Debug("connected to the active sidecar", "peer", l.peer.node, "term", l.peer.term)
+	// The peer may have just become active, and needs this to continue the members' sessions (silence.go).
 	l.post(wire.PeerSilence, silenceMessage(p.clients.silences(time.Now())))
 	p.running.Add(2)
 	go l.write()
@@ -81,20 +85,20 @@ func (l *link) run() {
 // close closes the link and requeues its requests in their sessions. It may be called from any goroutine.
 func (l *link) close(cause error) {
 	l.mu.Lock()
-	if l.dead {
+	if l.closed {
 		l.mu.Unlock()
 		return
 	}
-	l.dead = true
+	l.closed = true
 	streams := l.streams
 	l.streams, l.queue = nil, nil
 	close(l.done)
 	l.mu.Unlock()
 	_ = l.conn.Close()
-	l.forwarder.setLink(l.peer, l, nil) // first, so that requeued requests do not pick this link again
+	// The link is withdrawn first, so that the requeued requests do not pick it again.
+	l.forwarder.setLink(l.peer, l, nil)
 	p := l.forwarder.proxy
-	if errors.Is(cause, errLinkSilent) || errors.Is(cause, errUnexpectedResponse) ||
-		errors.Is(cause, errPeerProtocol) || errors.Is(cause, wire.ErrMalformed) || errors.Is(cause, wire.ErrShort) {
+	if errors.Is(cause, errLinkSilent) || errors.Is(cause, errUnexpectedResponse) || isPeerProtocolError(cause) {
 		p.warnings.WarnLimited("link ended "+l.peer.node, 1, "connection to the active sidecar failed, reconnecting",
 			"peer", l.peer.node, "err", cause)
 	}
@@ -108,8 +112,8 @@ func (l *link) close(cause error) {
 // post queues an encoded message that belongs to no stream. The message is lost if the link closes.
 func (l *link) post(kind wire.PeerKind, message []byte) {
 	l.mu.Lock()
-	if !l.dead {
-		l.queue = append(l.queue, outgoing{kind: kind, trace: message})
+	if !l.closed {
+		l.queue = append(l.queue, outgoing{kind: kind, payload: message})
 	}
 	l.mu.Unlock()
 	l.wakeWriter()
@@ -121,11 +125,12 @@ func (l *link) send(st *stream, batch []*call) {
 		return
 	}
 	l.mu.Lock()
-	if l.dead || st.closed {
+	if l.closed || st.closed {
 		l.mu.Unlock()
 		st.session.requeueStream(st)
 		return
 	}
+	// The peer learns of a stream with its first request.
 	if st.id == 0 {
 		l.lastStreamID++
 		st.id = l.lastStreamID
@@ -133,7 +138,7 @@ func (l *link) send(st *stream, batch []*call) {
 		l.queue = append(l.queue, outgoing{kind: wire.PeerOpen, stream: st})
 	}
 	for _, c := range batch {
-		l.queue = append(l.queue, outgoing{wire.PeerRequest, st, c, c.parent()})
+		l.queue = append(l.queue, outgoing{kind: wire.PeerRequest, stream: st, call: c, payload: c.parent()})
 	}
 	st.pending += len(batch)
 	l.pending += len(batch)
@@ -150,12 +155,13 @@ func (st *stream) close() {
 	l := st.link
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.dead || st.closed {
+	if l.closed || st.closed {
 		return
 	}
 	st.closed = true
 	l.pending -= st.pending
 	if st.id == 0 {
+		// The peer has never heard of this stream.
 		return
 	}
 	delete(l.streams, st.id)
@@ -166,49 +172,39 @@ func (st *stream) close() {
 	l.wakeWriter()
 }
 
-func (l *link) wakeWriter() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
+func (l *link) wakeWriter() { signal(l.wake) }
 
-// write sends queued messages in batches until the link closes.
+// write sends queued messages in batches until the link closes. It sets no deadline, because closeIfSilent closes a
+// link on which requests are stuck.
 func (l *link) write() {
 	defer l.forwarder.proxy.running.Done()
-	out := wire.AppendPeer(nil, &wire.PeerMessage{
-		Kind:    wire.PeerBegin,
-		Process: l.forwarder.processID,
-		Number:  l.number,
-	})
+
+	begin := wire.PeerMessage{Kind: wire.PeerBegin, Process: l.forwarder.processID, Number: l.number}
+	out := peerWriter{conn: l.conn, buf: wire.AppendPeer(nil, &begin)}
 	var batch []outgoing
 	for {
 		l.mu.Lock()
-		batch, l.queue = l.queue, batch[:0]
+		batch, l.queue = l.queue, batch
 		l.mu.Unlock()
-		for _, o := range batch {
-			out = o.append(out)
-			if len(out) >= peerFlushBytes {
-				if _, err := l.conn.Write(out); err != nil {
-					l.close(err)
-					return
-				}
-				out = out[:0]
-			}
-		}
-		if clear(batch); cap(batch) > peerMaxIdleQueue {
-			batch = nil
-		}
-		if len(out) > 0 {
-			if _, err := l.conn.Write(out); err != nil {
+
+		for _, message := range batch {
+			out.buf = message.appendTo(out.buf)
+			if err := out.flushIfFull(); err != nil {
 				l.close(err)
 				return
 			}
-			if out = out[:0]; cap(out) > peerMaxIdleBuffer {
-				out = nil
-			}
-			continue // more may have been queued
 		}
+		batch = recycleBatch(batch)
+
+		if len(out.buf) > 0 {
+			if err := out.flush(); err != nil {
+				l.close(err)
+				return
+			}
+			// More may have been queued during the write.
+			continue
+		}
+
 		select {
 		case <-l.wake:
 		case <-l.done:
@@ -217,23 +213,31 @@ func (l *link) write() {
 	}
 }
 
-// append appends the encoded message to out. It takes no lock, as the call and session fields it reads do not change.
-func (o outgoing) append(out []byte) []byte {
-	if o.stream == nil && o.trace != nil {
-		return append(out, o.trace...)
+// appendTo appends the encoded message to out. It takes no lock, as the fields that it reads no longer change.
+func (o outgoing) appendTo(out []byte) []byte {
+	isEncoded := o.stream == nil && o.payload != nil
+	if isEncoded {
+		return append(out, o.payload...)
 	}
+
 	m := wire.PeerMessage{Kind: o.kind}
+	if o.stream != nil {
+		m.Stream = o.stream.id
+	}
+
 	switch o.kind {
 	case wire.PeerOpen:
 		s := o.stream.session
-		m.Term, m.Session, m.Number = o.stream.link.peer.term, s.client.Session, o.stream.number
-		m.Host, m.Listener = s.client.Host, s.listenerNode
+		m.Term = o.stream.link.peer.term
+		m.Number = o.stream.number
+		m.Session = s.client.Session
+		m.Host = s.client.Host
+		m.Listener = s.listenerNode
 	case wire.PeerRequest:
-		left := o.call.timeout.remaining()
-		m.Ordinal, m.Deadline, m.Trace, m.Frame = o.call.ordinal, uint32(left.Milliseconds()), o.trace, o.call.frame
-	}
-	if o.stream != nil {
-		m.Stream = o.stream.id
+		m.Ordinal = o.call.ordinal
+		m.Deadline = uint32(o.call.timeout.remaining().Milliseconds())
+		m.Trace = o.payload
+		m.Frame = o.call.frame
 	}
 	return wire.AppendPeer(out, &m)
 }
@@ -245,102 +249,115 @@ func (l *link) closeIfSilent() {
 	defer l.forwarder.proxy.running.Done()
 	ticker := time.NewTicker(linkTick)
 	defer ticker.Stop()
-	for silentTicks := 0; ; {
+
+	silentTicks := 0
+	for silentTicks < linkSilentTicks {
 		select {
 		case <-ticker.C:
 		case <-l.done:
 			return
 		}
+
 		l.mu.Lock()
-		waiting := l.pending > 0
-		if silentTicks++; !waiting || l.receivedSinceTick.Swap(false) {
+		isSilent := false
+		if l.pending > 0 {
+			isSilent = !l.receivedSinceTick.Swap(false)
+		}
+		if isSilent {
+			silentTicks++
+		} else {
 			silentTicks = 0
 		}
-		ping := silentTicks >= linkPingAfter && !l.dead
-		if ping {
+
+		// A healthy peer is also silent while it parks a join, but it responds to a ping.
+		needsPing := silentTicks >= linkPingAfter && !l.closed
+		if needsPing {
 			l.queue = append(l.queue, outgoing{kind: wire.PeerPing})
 		}
 		l.mu.Unlock()
-		if ping {
+
+		if needsPing {
 			l.wakeWriter()
 		}
-		if silentTicks >= linkSilentTicks {
-			l.close(errLinkSilent)
-			return
-		}
 	}
+	l.close(errLinkSilent)
 }
 
 // read handles the peer's messages until the link fails.
 func (l *link) read() error {
+	p := l.forwarder.proxy
 	in := newPeerReader(l.conn, maxPeerResponse+wire.PeerOverhead)
 	for {
-		message, err := in.next()
+		m, err := in.next()
 		if err != nil {
 			return err
 		}
-		m, err := wire.ParsePeer(message)
-		if err != nil {
-			return err
-		}
-		if m.Kind == wire.PeerSilence { // it is sent unasked, so it does not show that requests arrive
-			report := coordinator.SilenceReport{Members: parseSilences(m.Frame), At: time.Now()}
-			l.forwarder.proxy.backend().Coordinator.SetSilence(&report)
-		} else if !l.receivedSinceTick.Load() {
+
+		// PeerSilence is sent unasked, so it does not show that our requests arrive.
+		if m.Kind != wire.PeerSilence && !l.receivedSinceTick.Load() {
 			l.receivedSinceTick.Store(true)
 		}
-		if m.Kind == wire.PeerTrace {
-			l.forwarder.proxy.config.Tracer.ForceTracing(m.Group, time.Duration(m.Deadline)*time.Millisecond)
-		}
-		if m.Kind != wire.PeerResponse {
-			continue
-		}
-		l.mu.Lock()
-		st := l.streams[m.Stream]
-		if st != nil {
-			st.pending--
-			l.pending--
-		}
-		l.mu.Unlock()
-		if st == nil {
-			continue // the client has disconnected
-		}
-		m.Frame = in.retain(m.Frame)
-		if err := l.handleResponse(st, &m); err != nil {
-			return err
+
+		switch m.Kind {
+		case wire.PeerSilence:
+			report := coordinator.SilenceReport{Members: parseSilences(m.Frame), At: time.Now()}
+			p.backend().Coordinator.SetSilence(&report)
+		case wire.PeerTrace:
+			p.config.Tracer.ForceTracing(m.Group, time.Duration(m.Deadline)*time.Millisecond)
+		case wire.PeerResponse:
+			st := l.countResponse(m.Stream)
+			if st == nil {
+				continue
+			}
+			m.Frame = in.retain(m.Frame)
+			if err := l.handleResponse(st, &m); err != nil {
+				return err
+			}
 		}
 	}
 }
 
-// handleResponse processes one PeerResponse.
+// countResponse records that a response has arrived on a stream, and returns the stream. It returns nil if the stream
+// has been closed, usually because its client has disconnected.
+func (l *link) countResponse(streamID uint32) *stream {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	st := l.streams[streamID]
+	if st != nil {
+		st.pending--
+		l.pending--
+	}
+	return st
+}
+
+// handleResponse notes what a PeerResponse shows about the peer, and passes it to its session.
 func (l *link) handleResponse(st *stream, m *wire.PeerMessage) error {
 	switch m.Code {
 	case wire.PeerAnswered:
-		l.pauseBackoff = 0
+		l.pause.resetBackoff()
 		if !l.everAnswered.Load() {
 			l.everAnswered.Store(true)
 		}
-	case wire.PeerInactive: // no longer active, or not yet; Peers reports the change
-		if !l.paused.Load() {
-			l.pauseBackoff = min(max(2*l.pauseBackoff, linkPauseMin), linkPauseMax)
-			l.paused.Store(true)
-			time.AfterFunc(l.pauseBackoff, func() {
-				l.paused.Store(false)
-				l.forwarder.proxy.parked.notify()
-			})
-		}
+	case wire.PeerInactive:
+		// The link stays open, because the peer may be about to become active. If not, followActive learns of it.
+		l.pause.start(&l.forwarder.proxy.parked)
 	case wire.PeerRefused:
-		p := l.forwarder.proxy
-		if peerTooOld(m) {
-			p.warnings.WarnLimited("older "+l.peer.node, 1, "active sidecar is too old for a forwarded request",
-				"peer", l.peer.node, "client", st.session.client.Host, "err", string(m.Frame),
-				"hint", "upgrade the active sidecar; the client retries until then")
-			break
-		}
-		p.warnings.WarnLimited("refused "+l.peer.node, maxErrorLogLines, "active sidecar rejected a forwarded request",
-			"peer", l.peer.node, "client", st.session.client.Host, "err", string(m.Frame))
+		l.logRefusal(st, m)
 	}
 	return st.session.receive(st, m)
+}
+
+func (l *link) logRefusal(st *stream, m *wire.PeerMessage) {
+	warnings := &l.forwarder.proxy.warnings
+	if peerTooOld(m) {
+		warnings.WarnLimited("older "+l.peer.node, 1, "active sidecar is too old for a forwarded request",
+			"peer", l.peer.node, "client", st.session.client.Host, "err", string(m.Frame),
+			"hint", "upgrade the active sidecar; the client retries until then")
+		return
+	}
+	warnings.WarnLimited("refused "+l.peer.node, maxErrorLogLines, "active sidecar rejected a forwarded request",
+		"peer", l.peer.node, "client", st.session.client.Host, "err", string(m.Frame))
 }
 
 // refusalCode returns the error code that a client gets for a request that the active sidecar has refused.

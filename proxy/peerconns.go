@@ -8,7 +8,7 @@ import (
 // peerConns tracks the connections on which peers forward requests. Each peer has one. A newer connection closes the
 // older one, whose unread requests are never executed.
 type peerConns struct {
-	mu    sync.Mutex
+	mu    sync.Mutex // guards all and nodes
 	all   map[*peerConn]struct{}
 	nodes map[string]peerNode
 	bytes atomic.Int64 // size of all peers' frames at the coordinator, excluding rebalance requests
@@ -47,22 +47,18 @@ func (s *peerConns) remove(c *peerConn) {
 	}
 }
 
-// supersede makes c its peer's current connection and closes the previous one. Once it returns, no request from the
+// makeCurrent makes c its peer's current connection and closes the previous one. Once it returns, no request from the
 // previous connection is submitted.
-func (s *peerConns) supersede(c *peerConn, process [16]byte, number uint64) error {
+func (s *peerConns) makeCurrent(c *peerConn, process [16]byte, number uint64) error {
 	s.mu.Lock()
 	old := s.nodes[c.nodeName]
+	// Connections can arrive out of order. Their numbers start again when the peer restarts.
 	if old.processID == process && old.linkNumber >= number {
 		s.mu.Unlock()
 		return errNewerConnection
 	}
 	if len(s.nodes) >= maxPeerNodes {
-		for node, n := range s.nodes {
-			if n.conn == nil {
-				delete(s.nodes, node)
-				break
-			}
-		}
+		s.forgetOneDisconnected()
 	}
 	s.nodes[c.nodeName] = peerNode{process, number, c}
 	s.mu.Unlock()
@@ -70,6 +66,16 @@ func (s *peerConns) supersede(c *peerConn, process [16]byte, number uint64) erro
 		old.conn.end()
 	}
 	return nil
+}
+
+// forgetOneDisconnected frees the entry of an arbitrary peer that has no connection. The caller holds mu.
+func (s *peerConns) forgetOneDisconnected() {
+	for name, node := range s.nodes {
+		if node.conn == nil {
+			delete(s.nodes, name)
+			return
+		}
+	}
 }
 
 // broadcast sends an encoded message to all peers.

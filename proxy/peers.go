@@ -20,7 +20,6 @@ import (
 )
 
 const (
-	peerBuffer       = 16 << 10 // read buffer size; larger messages are allocated separately
 	peerWriteTimeout = 30 * time.Second
 	maxPeerMessage   = 64 << 20  // bytes; a smaller frame above MaxGroupFrame fails only its own stream
 	maxPeerStreams   = 1 << 18   // per connection; one per client connection
@@ -54,21 +53,33 @@ type peerConn struct {
 	streams  map[uint32]*peerStream
 	sessions map[core.Session]*peerStream
 
-	mu         sync.Mutex
+	mu         sync.Mutex // guards responses and writerDone
 	responses  []peerResponse
 	writerDone bool
 	wake       chan struct{} // capacity 1
 	done       chan struct{} // closed when the reader has exited
 }
 
-// peerStream is the receiving end of a stream: one session's requests during one term.
+// peerStream is the receiving end of a stream: one session's requests during one term. Only the reader changes it.
 type peerStream struct {
-	id      uint32
-	term    uint64
-	number  uint64
-	client  core.Client
-	endCode wire.PeerCode // if not 0, the response to all further requests; owned by the reader
-	closed  atomic.Bool   // its responses are discarded
+	id     uint32
+	term   uint64
+	number uint64
+	client core.Client
+	closed atomic.Bool // its responses are discarded
+
+	// endCode is the response to all further requests once the stream has ended. Until then it is wire.PeerAnswered.
+	endCode wire.PeerCode
+}
+
+// hasEnded reports whether the stream's further requests are returned without being executed.
+func (st *peerStream) hasEnded() bool { return st.endCode != wire.PeerAnswered }
+
+// end makes code the response to all further requests, unless the stream has already ended.
+func (st *peerStream) end(code wire.PeerCode) {
+	if !st.hasEnded() {
+		st.endCode = code
+	}
 }
 
 // peerResponse is a queued message for a peer, usually the result of a request.
@@ -125,7 +136,7 @@ func (c *peerConn) closeAfterPanic() {
 func (c *peerConn) logClose(err error) {
 	p := c.proxy
 	switch {
-	case errors.Is(err, errPeerProtocol) || errors.Is(err, wire.ErrShort) || errors.Is(err, wire.ErrMalformed):
+	case isPeerProtocolError(err):
 		p.metrics.Add(tracing.ForwardProtocolErrors, 1)
 		p.warnings.WarnLimited("peer "+c.nodeName, maxErrorLogLines, "closing peer connection after a protocol error",
 			"peer", c.nodeName, "addr", c.conn.RemoteAddr(), "err", err)
@@ -144,36 +155,34 @@ func (c *peerConn) end() {
 
 // read handles the peer's messages until the connection closes.
 func (c *peerConn) read() error {
-	message, err := c.in.next()
+	begin, err := c.in.next()
 	if err != nil {
 		return err
 	}
-	m, err := wire.ParsePeer(message)
-	if err != nil {
+	if begin.Kind != wire.PeerBegin {
+		return fmt.Errorf("%w: unexpected first message of kind %d", errPeerProtocol, begin.Kind)
+	}
+	if err := c.proxy.peerConns.makeCurrent(c, begin.Process, begin.Number); err != nil {
 		return err
 	}
-	if m.Kind != wire.PeerBegin {
-		return fmt.Errorf("%w: unexpected first message of kind %d", errPeerProtocol, m.Kind)
-	}
-	if err := c.proxy.peerConns.supersede(c, m.Process, m.Number); err != nil {
-		return err
-	}
+
+	// The peer has missed the broadcasts for groups that are already being traced.
 	for group, left := range c.proxy.config.Tracer.ForcedGroups() {
 		c.respond(peerResponse{message: traceMessage(group, left)})
 	}
+
 	for {
-		if message, err = c.in.next(); err != nil {
+		m, err := c.in.next()
+		if err != nil {
 			return err
 		}
-		if m, err = wire.ParsePeer(message); err == nil {
-			err = c.handle(&m)
-		}
-		if err != nil {
+		if err := c.handle(&m); err != nil {
 			return err
 		}
 	}
 }
 
+// handle processes one message after the first. Unknown kinds are skipped. An error closes the connection.
 func (c *peerConn) handle(m *wire.PeerMessage) error {
 	switch m.Kind {
 	case wire.PeerOpen:
@@ -193,9 +202,11 @@ func (c *peerConn) handle(m *wire.PeerMessage) error {
 	case wire.PeerPing:
 		c.respond(peerResponse{})
 	case wire.PeerTrace:
-		if d := time.Duration(m.Deadline) * time.Millisecond; c.proxy.forwarder.active.Load().link == nil {
+		d := time.Duration(m.Deadline) * time.Millisecond
+		if c.proxy.forwarder.active.Load().link == nil {
 			c.proxy.TraceGroup(m.Group, d)
-		} else { // not the active sidecar: passing it on could loop
+		} else {
+			// Only the active sidecar passes the message on, or it could travel in a loop.
 			c.proxy.config.Tracer.ForceTracing(m.Group, d)
 		}
 	case wire.PeerBegin:
@@ -234,7 +245,7 @@ func (c *peerConn) dropStream(st *peerStream) {
 	}
 }
 
-// handleRequest submits a forwarded request to the coordinator, or queues a rejection.
+// handleRequest submits a forwarded request to the coordinator, or queues a rejection. An error closes the connection.
 func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 	p := c.proxy
 	st := c.streams[m.Stream]
@@ -242,69 +253,93 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 		return fmt.Errorf("%w: request on stream %d, which is not open", errPeerProtocol, m.Stream)
 	}
 	p.metrics.Add(tracing.PeerRequests, 1)
-	resp := peerResponse{stream: st, ordinal: m.Ordinal}
-	if status := p.backend().Coordinator.Status(); st.endCode == 0 && (!status.Active || status.Term != st.term) {
-		// This is final even if that term is about to start, or later requests would overtake this one.
-		st.endCode = wire.PeerInactive
+
+	// This is final even if the stream's term is about to start, or later requests would overtake this one.
+	if status := p.backend().Coordinator.Status(); !status.Active || status.Term != st.term {
+		st.end(wire.PeerInactive)
 	}
-	if st.endCode != 0 {
-		resp.code = st.endCode
-		c.respond(resp)
+	if st.hasEnded() {
+		c.respond(peerResponse{stream: st, ordinal: m.Ordinal, code: st.endCode})
 		return nil
 	}
+
 	if c.requests.Load() >= maxPeerRequests || c.bytes.Load() >= maxPeerBytes {
-		resp.code, resp.errorCode = wire.PeerRefused, kerr.CoordinatorNotAvailable.Code
-		resp.errorText = "too many pending requests from this peer"
-		c.respond(resp)
+		c.refuse(st, m.Ordinal, kerr.CoordinatorNotAvailable.Code, "too many pending requests from this peer")
 		return nil
 	}
-	frame := c.in.retain(m.Frame)
-	h, r, req, err := p.decodeForwarded(frame)
+
+	// The decoded request points into its frame, which must outlive the read buffer.
+	h, r, req, err := p.decodeForwarded(c.in.retain(m.Frame))
 	if err != nil {
-		st.endCode = wire.PeerStreamEnd
-		resp.code, resp.errorCode, resp.errorText = wire.PeerRefused, kerr.UnknownServerError.Code, err.Error()
-		c.respond(resp)
+		st.end(wire.PeerStreamEnd)
+		c.refuse(st, m.Ordinal, kerr.UnknownServerError.Code, err.Error())
 		return nil
 	}
-	if h.ClientID == nil {
-		st.client.ID = ""
-	} else if st.client.ID != *h.ClientID {
-		st.client.ID = *h.ClientID
-	}
-	counted := int64(0)
-	if !r.rebalance { // parked joins must not block the commits that their members wait for
+	updateClientID(&st.client, h.ClientID)
+
+	// Rebalance requests are exempt from the limit that all peers share, because parked joins must not block the
+	// commits that their members wait for.
+	var sharedBytes int64
+	if !r.rebalance {
 		if limit := p.admission.limit; limit > 0 && p.peerConns.bytes.Load() >= 2*limit {
-			resp.code, resp.errorCode = wire.PeerRefused, api.TimeoutCode(req)
-			resp.errorText = "the active sidecar has too many pending requests"
-			c.respond(resp)
+			c.refuse(st, m.Ordinal, api.TimeoutCode(req), "the active sidecar has too many pending requests")
 			return nil
 		}
-		counted = int64(len(frame))
+		sharedBytes = int64(len(m.Frame))
 	}
-	resp.correlation, resp.size = h.CorrelationID, len(frame)
-	resp.span = p.trace(h, req, st.client.Host, m.Trace)
-	resp.span.Set(tracing.AttrRole.String(tracing.RoleActive))
-	client := st.client
-	client.Ordinal = m.Ordinal
+	return c.submit(st, m, h, req, sharedBytes)
+}
+
+// refuse queues the rejection of a request. The peer logs reason, and gives its client an error instead of resending.
+func (c *peerConn) refuse(st *peerStream, ordinal uint64, errorCode int16, reason string) {
+	c.respond(peerResponse{
+		stream:    st,
+		ordinal:   ordinal,
+		code:      wire.PeerRefused,
+		errorCode: errorCode,
+		errorText: reason,
+	})
+}
+
+// submit passes the request in m, decoded as h and req, to the coordinator. Until that responds, sharedBytes count
+// against the limit of all peers.
+func (c *peerConn) submit(
+	st *peerStream, m *wire.PeerMessage, h wire.RequestHeader, req kmsg.Request, sharedBytes int64,
+) error {
+	p := c.proxy
+	span := p.trace(h, req, st.client.Host, m.Trace)
+	span.Set(tracing.AttrRole.String(tracing.RoleActive))
+	resp := peerResponse{stream: st, ordinal: m.Ordinal, correlation: h.CorrelationID, size: len(m.Frame), span: span}
+
 	c.requests.Add(1)
 	c.bytes.Add(int64(resp.size))
-	p.peerConns.bytes.Add(counted)
-	done := func(response kmsg.Response, err error) {
-		p.peerConns.bytes.Add(-counted)
-		if resp.response = response; err != nil {
-			resp.code = wire.PeerInactive
-			resp.span.Fail("not_active")
-		}
-		c.respond(resp)
-	}
+	p.peerConns.bytes.Add(sharedBytes)
+
+	client := st.client
+	client.Ordinal = m.Ordinal
 	submitted := &coordinator.Request{
-		Body: req, Client: client, Term: st.term, Span: resp.span, Done: done,
+		Body:     req,
+		Client:   client,
+		Term:     st.term,
+		Span:     span,
 		Deadline: time.Now().Add(time.Duration(m.Deadline) * time.Millisecond),
+		Done: func(response kmsg.Response, err error) {
+			p.peerConns.bytes.Add(-sharedBytes)
+			resp.response = response
+			if err != nil {
+				resp.code = wire.PeerInactive
+				resp.span.Fail("not_active")
+			}
+			c.respond(resp)
+		},
 	}
+
 	c.submitMu.Lock()
 	defer c.submitMu.Unlock()
+
+	// The peer's newer connection may already have carried later requests, which this one must not follow.
 	if c.ended {
-		p.peerConns.bytes.Add(-counted)
+		p.peerConns.bytes.Add(-sharedBytes)
 		return errNewerConnection
 	}
 	p.submit(submitted)
@@ -313,7 +348,8 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 
 // decodeForwarded routes and decodes a forwarded frame, with the same checks as for a client's.
 func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, req kmsg.Request, err error) {
-	defer func() { // an unrecovered panic would recur on every resend and close each new connection
+	// An unrecovered panic would recur on every resend, and close each new connection.
+	defer func() {
 		if recovered := recover(); recovered != nil {
 			p.logger.Error("panic while decoding a forwarded request", "api", kmsg.NameForKey(h.APIKey),
 				"panic", recovered, "stack", string(debug.Stack()))
@@ -328,7 +364,8 @@ func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, r
 	if err != nil {
 		return h, r, nil, fmt.Errorf("malformed request header: %w", err)
 	}
-	if r = p.routeForwarded(h, frame); r.action != coordinate || !isVersionAccepted(h.APIKey, h.APIVersion) {
+	r = p.routeForwarded(h, frame)
+	if r.action != coordinate || !isVersionAccepted(h.APIKey, h.APIVersion) {
 		return h, r, nil, fmt.Errorf("%s version %d%s", kmsg.NameForKey(h.APIKey), h.APIVersion, notForCoordinator)
 	}
 	req, err = wire.DecodeRequest(h, frame)
@@ -345,10 +382,7 @@ func (c *peerConn) respond(resp peerResponse) {
 	}
 	c.responses = append(c.responses, resp)
 	c.mu.Unlock()
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	signal(c.wake)
 }
 
 // abandon ends the spans of batch and of all queued responses, and makes respond drop later ones.
@@ -364,37 +398,34 @@ func (c *peerConn) abandon(batch []peerResponse) {
 
 // write sends queued responses in batches until the connection closes.
 func (c *peerConn) write() {
+	var batch []peerResponse
 	defer c.proxy.running.Done()
 	defer func() { _ = c.conn.Close() }()
-	var batch []peerResponse
 	defer func() { c.abandon(batch) }()
 	defer c.closeAfterPanic()
-	var out []byte
+
+	out := peerWriter{conn: c.conn, timeout: peerWriteTimeout}
 	for {
 		c.mu.Lock()
-		batch, c.responses = c.responses, batch[:0]
+		batch, c.responses = c.responses, batch
 		c.mu.Unlock()
+
 		for i := range batch {
-			out = c.append(out, &batch[i])
-			if len(out) >= peerFlushBytes {
-				if !c.flush(out) {
-					return
-				}
-				out = out[:0]
-			}
-		}
-		if clear(batch); cap(batch) > peerMaxIdleQueue {
-			batch = nil
-		}
-		if len(out) > 0 {
-			if !c.flush(out) {
+			out.buf = c.finishResponse(out.buf, &batch[i])
+			if err := out.flushIfFull(); err != nil {
 				return
 			}
-			if out = out[:0]; cap(out) > peerMaxIdleBuffer {
-				out = nil
-			}
-			continue // more may have been queued
 		}
+		batch = recycleBatch(batch)
+
+		if len(out.buf) > 0 {
+			if err := out.flush(); err != nil {
+				return
+			}
+			// More may have been queued during the write.
+			continue
+		}
+
 		select {
 		case <-c.wake:
 		case <-c.done:
@@ -403,20 +434,16 @@ func (c *peerConn) write() {
 	}
 }
 
-func (c *peerConn) flush(out []byte) bool {
-	_ = c.conn.SetWriteDeadline(time.Now().Add(peerWriteTimeout))
-	_, err := c.conn.Write(out)
-	return err == nil
-}
-
-// append appends the encoded response to out, unless its stream is closed.
-func (c *peerConn) append(out []byte, resp *peerResponse) []byte {
+// finishResponse ends the accounting and the span of a request, and appends its encoded response to out unless its
+// stream is closed.
+func (c *peerConn) finishResponse(out []byte, resp *peerResponse) []byte {
 	if resp.message != nil {
 		return append(out, resp.message...)
 	}
 	if resp.stream == nil {
 		return wire.AppendPeer(out, &wire.PeerMessage{Kind: wire.PeerPong})
 	}
+	// A request that was not submitted has no size, and was never counted.
 	if resp.size > 0 {
 		c.requests.Add(-1)
 		c.bytes.Add(-int64(resp.size))
@@ -439,6 +466,7 @@ func (c *peerConn) append(out []byte, resp *peerResponse) []byte {
 		return wire.EndPeer(append(out, resp.errorText...), start)
 	}
 	out = wire.AppendResponseFrame(out, resp.correlation, resp.response)
+	// The peer would close the link on a larger message, and then send the same request again.
 	if size := len(out) - start; size > maxPeerResponse {
 		m.Code, m.Error = wire.PeerRefused, kerr.UnknownServerError.Code
 		m.Frame = fmt.Appendf(nil, "response of %d bytes exceeds the limit of %d", size, maxPeerResponse)
