@@ -29,7 +29,7 @@ type clientState struct {
 	closes                  recentCloses
 	pollInterval            time.Duration // of its last join without a member id
 	librdkafka              bool
-	sawConsumers            bool // the consumer protocol was advertised on one of its connections
+	sawConsumerProtocol     bool // the consumer protocol was advertised on one of its connections
 }
 
 // registration is a connection's entry in the clientRegistry. It is owned by the reader goroutine.
@@ -67,8 +67,12 @@ func (r *clientRegistry) update(key clientKey, change func(*clientState)) {
 // observe records a group request. For a join, it returns the sessions of the group's members that departed before this
 // connection was opened.
 func (r *clientRegistry) observe(reg *registration, req kmsg.Request) (gone []core.Session) {
+	// Once a connection is known to be a member's, only a join brings news. Other requests need not take the lock.
 	joins, _ := api.Joins(req)
-	if reg.isMember && !joins || !isMemberRequest(req) {
+	if reg.isMember && !joins {
+		return nil
+	}
+	if !isMemberRequest(req) {
 		return nil
 	}
 	r.mu.Lock()
@@ -107,25 +111,26 @@ func (r *clientRegistry) closed(reg *registration, session core.Session, byClien
 	} else {
 		client.otherConns--
 	}
-	if client.memberConns+client.otherConns == 0 {
+	wasLast := client.memberConns+client.otherConns == 0
+	if wasLast {
 		delete(r.clients, reg.key)
 	}
-	r.disconnectMembers(reg.key, session, byClient, now)
+	r.disconnectMembers(reg.key, disconnect{session: session, at: now, byClient: byClient, wasLast: wasLast})
 	if byClient {
 		client.closes.add(closedConn{session, reg.group, now}, reg.isMember)
 		r.departed.collect(&client.closes, client.otherConns, now)
 	}
 }
 
-// sawConsumers records whether the consumer protocol is being advertised to a connected client, and reports whether it
-// ever was.
-func (r *clientRegistry) sawConsumers(key clientKey, advertised bool) bool {
+// noteConsumerProtocol records whether the consumer protocol is being advertised to a connected client, and reports
+// whether it ever was.
+func (r *clientRegistry) noteConsumerProtocol(key clientKey, advertised bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	client := r.clients[key]
 	if client == nil {
 		return advertised
 	}
-	client.sawConsumers = client.sawConsumers || advertised
-	return client.sawConsumers
+	client.sawConsumerProtocol = client.sawConsumerProtocol || advertised
+	return client.sawConsumerProtocol
 }

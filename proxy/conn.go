@@ -44,8 +44,8 @@ type conn struct {
 
 	gotCachedList atomic.Bool // was served the topic list from the cache
 
-	sawConsumers atomic.Bool // the consumer protocol was advertised to it
-	librdkafka   atomic.Bool // identified itself as librdkafka in ApiVersions
+	sawConsumerProtocol atomic.Bool // the consumer protocol was advertised to it
+	librdkafka          atomic.Bool // identified itself as librdkafka in ApiVersions
 
 	unusedBy atomic.Pointer[clientKey] // set while librdkafka has sent only ApiVersions and a login
 

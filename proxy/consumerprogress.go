@@ -13,7 +13,7 @@ const maxConsumerOffsets = 256
 var partitionSeed = maphash.MakeSeed()
 
 // consumerProgress follows the commits of one consumer. Its member id changes when it rejoins, so all ids of a group
-// that have used the same connection share one.
+// that have used the same connection share one. It is guarded by clientRegistry.mu.
 type consumerProgress struct {
 	id         uint64
 	offsets    map[uint64]int64 // its last commit, by the hash of a committedPartition
@@ -34,12 +34,16 @@ func (c *consumerProgress) noteOffset(at committedPartition, offset int64, now t
 	}
 
 	if !known && len(c.offsets) == maxConsumerOffsets {
-		for other := range c.offsets {
-			delete(c.offsets, other)
-			break
-		}
+		deleteArbitrary(c.offsets)
 	}
 	c.offsets[key] = offset
+}
+
+// keepLaterAdvance adopts the other's last advance, if that is the later one.
+func (c *consumerProgress) keepLaterAdvance(other *consumerProgress) {
+	if other.advancedAt.After(c.advancedAt) {
+		c.advancedAt = other.advancedAt
+	}
 }
 
 // noteCommit records a member's commit.
@@ -83,6 +87,6 @@ func (r *clientRegistry) notePoll(key memberKey) *memberProgress {
 	if m == nil || m.hasLeft() {
 		return nil
 	}
-	m.polledAt = time.Now()
+	m.markPolled(time.Now())
 	return m
 }

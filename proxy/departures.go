@@ -58,7 +58,8 @@ type departures []closedConn
 func (d *departures) collect(closes *recentCloses, othersOpen int, now time.Time) {
 	otherJustClosed := now.Sub(closes.otherClosedAt) < closeWindow
 	closes.undecided = slices.DeleteFunc(closes.undecided, func(c closedConn) bool {
-		departed := othersOpen == 0 || otherJustClosed && now.Sub(c.at) < closeWindow
+		closedTogether := otherJustClosed && now.Sub(c.at) < closeWindow
+		departed := othersOpen == 0 || closedTogether
 		if departed {
 			*d = appendBounded(*d, c, maxDeparted)
 		}
@@ -92,7 +93,10 @@ func (c *conn) endedByClient(err error) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.closedByClient || !c.closed && hungUp(c.client)
+	if c.closed {
+		return c.closedByClient
+	}
+	return hungUp(c.client)
 }
 
 // reportGone reports departed sessions to the active coordinator. Without one the report is dropped, as the next

@@ -32,10 +32,15 @@ func (p *Proxy) WatchExits(ctx context.Context) {
 
 // RemoveExited removes the members whose applications have exited. It retries until ctx is done or the proxy stops.
 func (p *Proxy) RemoveExited(ctx context.Context) {
-	for p.tryRemoveExited(ctx) && p.awaitExitPoll(ctx) {
+	for {
+		anyAbandoned := p.tryRemoveExited(ctx)
+		if !anyAbandoned || !p.awaitExitPoll(ctx) {
+			return
+		}
 	}
 }
 
+// awaitExitPoll waits until the next check for exits is due. It returns false if ctx is done or the proxy has stopped.
 func (p *Proxy) awaitExitPoll(ctx context.Context) bool {
 	select {
 	case <-time.After(exitPollInterval):
@@ -51,17 +56,24 @@ func (p *Proxy) tryRemoveExited(ctx context.Context) bool {
 	defer p.leaveMu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
+
+	abandoned := p.clients.abandonedMembers(time.Now())
 	var leaves sync.WaitGroup
-	abandoned, started := p.clients.abandonedMembers(time.Now()), 0
+	started := 0
 	for key, m := range abandoned {
-		if time.Since(m.goneAt) >= exitedAfter && started < maxLeaves {
-			started++
-			leaves.Go(func() {
-				if err := p.leave(ctx, key, m); ctx.Err() == nil && !kerr.IsRetriable(err) {
-					p.clients.forgetMember(key)
-				}
-			})
+		mayReconnect := time.Since(m.goneAt) < exitedAfter
+		if mayReconnect || started == maxLeaves {
+			continue
 		}
+
+		started++
+		leaves.Go(func() {
+			err := p.leave(ctx, key, m)
+			shouldRetry := ctx.Err() != nil || kerr.IsRetriable(err)
+			if !shouldRetry {
+				p.clients.forgetMember(key)
+			}
+		})
 	}
 	leaves.Wait()
 	return len(abandoned) > 0
@@ -69,7 +81,9 @@ func (p *Proxy) tryRemoveExited(ctx context.Context) bool {
 
 // leave removes a member as an administrator would, which works for both protocols.
 func (p *Proxy) leave(ctx context.Context, key memberKey, m ownMember) error {
-	if m.kip848 { // its heartbeats may omit the instance id
+	// A static member must keep its place. KIP-848 heartbeats may omit the instance id, so only the coordinator knows
+	// whether this is one.
+	if m.kip848 {
 		if dynamic, err := p.isDynamicConsumer(ctx, key); !dynamic {
 			return err
 		}
@@ -98,5 +112,6 @@ func (p *Proxy) isDynamicConsumer(ctx context.Context, key memberKey) (bool, err
 		return m.MemberID == key.id && m.InstanceID == nil
 	}
 	groups := resp.(*kmsg.ConsumerGroupDescribeResponse).Groups
-	return len(groups) == 1 && slices.ContainsFunc(groups[0].Members, matches), kerr.ErrorForCode(api.FirstError(resp))
+	isDynamic := len(groups) == 1 && slices.ContainsFunc(groups[0].Members, matches)
+	return isDynamic, kerr.ErrorForCode(api.FirstError(resp))
 }

@@ -3,12 +3,11 @@ package proxy
 import (
 	"time"
 
-	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
 // memberProgress is what the liveness probe needs to know about a member. Only its own sidecar sees this in every kind
-// of group, and across failovers.
+// of group, and across failovers. It is guarded by clientRegistry.mu.
 type memberProgress struct {
 	pollInterval time.Duration // max.poll.interval.ms, or 0 if unknown
 	polledAt     time.Time     // its last join or commit
@@ -21,24 +20,52 @@ type memberProgress struct {
 type memberExit uint8
 
 const (
-	noExit     memberExit = iota
-	superseded            // its connection has since used another id in the group
+	noExit          memberExit = iota
+	replacedByNewID            // its connection has since used another id in the group
 	leftInOrder
 	leftWithoutReason
 	leftOnPollTimeout
 )
 
-func exitFor(reason *string) memberExit {
-	switch {
-	case reason == nil || *reason == "":
-		return leftWithoutReason
-	case quirks.IsPollTimeout(*reason):
-		return leftOnPollTimeout
-	}
-	return leftInOrder
+func (m *memberProgress) hasLeft() bool { return m.exit != noExit && m.exit != replacedByNewID }
+
+// markJoined records a join, which puts the member id back in use whatever came before.
+func (m *memberProgress) markJoined(pollInterval time.Duration, now time.Time) {
+	m.pollInterval = pollInterval
+	m.polledAt = now
+	m.exit = noExit
 }
 
-func (m *memberProgress) hasLeft() bool { return m.exit >= leftInOrder }
+// markPolled records a sign that the member's application is running.
+func (m *memberProgress) markPolled(now time.Time) { m.polledAt = now }
+
+// markReplaced records that the member's connection has used another id in the group.
+func (m *memberProgress) markReplaced() { m.exit = replacedByNewID }
+
+// markInUse records a sync or heartbeat, which shows that the id was not replaced after all. It does not undo a leave.
+func (m *memberProgress) markInUse() {
+	if m.exit == replacedByNewID {
+		m.exit = noExit
+	}
+}
+
+// markLeft records a leave with the reason that the client gave, if any.
+func (m *memberProgress) markLeft(reason *string) {
+	switch {
+	case reason == nil || *reason == "":
+		m.exit = leftWithoutReason
+	case quirks.IsPollTimeout(*reason):
+		m.exit = leftOnPollTimeout
+	default:
+		m.exit = leftInOrder
+	}
+}
+
+// inherit makes the member id share the consumer of an earlier one, and keeps the later of their advances.
+func (m *memberProgress) inherit(earlier *memberProgress) {
+	earlier.consumer.keepLaterAdvance(m.consumer)
+	m.consumer = earlier.consumer
+}
 
 // newProgress returns the progress of a new member id. The caller holds mu.
 func (r *clientRegistry) newProgress(client clientKey) *memberProgress {
@@ -53,58 +80,19 @@ func (r *clientRegistry) newProgress(client clientKey) *memberProgress {
 	return next
 }
 
-// supersede lets a member id continue the progress of the group's earlier ids on its connection. That need not be its
+// continueEarlierIDs lets a member id continue the progress of the group's earlier ids on its connection. That need not be its
 // first connection: franz-go joins on one, and sends heartbeats on another. The caller holds mu.
-func (r *clientRegistry) supersede(group string, next *ownMember) {
+func (r *clientRegistry) continueEarlierIDs(group string, next *ownMember) {
 	for key, earlier := range r.members {
 		if earlier.session != next.session || key.group != group {
 			continue
 		}
 
-		if next.consumer.advancedAt.After(earlier.consumer.advancedAt) {
-			earlier.consumer.advancedAt = next.consumer.advancedAt
-		}
-		next.consumer = earlier.consumer
-
+		next.inherit(earlier.memberProgress)
 		if earlier.hasLeft() {
 			delete(r.members, key)
 		} else {
-			earlier.exit = superseded
+			earlier.markReplaced()
 		}
 	}
-}
-
-// Members returns the current and former members that are connected to this sidecar, by group.
-func (p *Proxy) Members() map[string][]core.ConnectedMember { return p.clients.connectedMembers() }
-
-func (r *clientRegistry) connectedMembers() map[string][]core.ConnectedMember {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	all := map[string][]core.ConnectedMember{}
-	for key, m := range r.members {
-		if m.session == (core.Session{}) {
-			continue
-		}
-		c := core.ConnectedMember{
-			ID:         key.id,
-			Consumer:   m.consumer.id,
-			PolledAt:   m.polledAt,
-			Committed:  len(m.consumer.offsets) > 0,
-			AdvancedAt: m.consumer.advancedAt,
-			Finished:   m.exit == superseded || m.exit == leftInOrder,
-			Closed:     m.exit == leftInOrder,
-		}
-		// Silence can also be an orderly close: a static member does not leave, and after an unsubscribe librdkafka
-		// leaves only when it is polled again.
-		if m.exit == leftWithoutReason || m.exit == noExit && (m.stays || m.librdkafka) {
-			slack := quirks.AutoCommitDelay
-			if m.exit == noExit {
-				slack *= 2 // its last heartbeat came before it stopped
-			}
-			c.Finished = m.pollInterval == 0 || m.heardAt.Sub(m.polledAt) < m.pollInterval-slack
-			c.DoubtfulAfter = m.heardAt.Add(-m.pollInterval / 6)
-		}
-		all[key.group] = append(all[key.group], c)
-	}
-	return all
 }

@@ -18,61 +18,109 @@ const (
 	maxMemberSilence = 30 * time.Minute // Kafka's longest session timeout, by default
 )
 
+// memberFacts is what a join, sync or heartbeat shows about its sender.
+type memberFacts struct {
+	key          memberKey
+	pollInterval time.Duration // 0 if the request has none
+	keepsPlace   bool
+	kip848       bool
+}
+
+// memberFactsOf returns the facts in a request. They are empty unless it is a consumer's join, sync or heartbeat.
+func memberFactsOf(req kmsg.Request) memberFacts {
+	switch req := req.(type) {
+	case *kmsg.JoinGroupRequest:
+		isStreams := func(p kmsg.JoinGroupRequestProtocol) bool { return p.Name == quirks.StreamsAssignor }
+		return memberFacts{
+			key:          memberKey{req.Group, req.MemberID},
+			pollInterval: millis(req.RebalanceTimeoutMillis),
+			keepsPlace:   req.InstanceID != nil || slices.ContainsFunc(req.Protocols, isStreams),
+		}
+	case *kmsg.SyncGroupRequest:
+		return memberFacts{key: memberKey{req.Group, req.MemberID}, keepsPlace: req.InstanceID != nil}
+	case *kmsg.HeartbeatRequest:
+		return memberFacts{key: memberKey{req.Group, req.MemberID}, keepsPlace: req.InstanceID != nil}
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		return memberFacts{
+			key:          memberKey{req.Group, req.MemberID},
+			pollInterval: millis(req.RebalanceTimeoutMillis),
+			keepsPlace:   req.InstanceID != nil,
+			kip848:       true,
+		}
+	}
+	return memberFacts{}
+}
+
 // noteMember updates the list of members from a group request.
 func (r *clientRegistry) noteMember(client clientKey, session core.Session, req kmsg.Request) {
-	var key memberKey
-	m := ownMember{client: client, session: session}
-	var pollInterval time.Duration
-	switch req := req.(type) {
+	switch commit := req.(type) {
 	case *kmsg.OffsetCommitRequest:
-		r.noteCommit(req)
+		r.noteCommit(commit)
 	case *kmsg.TxnOffsetCommitRequest:
-		r.noteTxnCommit(req)
-	case *kmsg.JoinGroupRequest:
-		pollInterval = millis(req.RebalanceTimeoutMillis)
-		isStreams := func(p kmsg.JoinGroupRequestProtocol) bool { return p.Name == quirks.StreamsAssignor }
-		key = memberKey{req.Group, req.MemberID}
-		m.stays = req.InstanceID != nil || slices.ContainsFunc(req.Protocols, isStreams)
-	case *kmsg.SyncGroupRequest:
-		key, m.stays = memberKey{req.Group, req.MemberID}, req.InstanceID != nil
-	case *kmsg.HeartbeatRequest:
-		key, m.stays = memberKey{req.Group, req.MemberID}, req.InstanceID != nil
-	case *kmsg.ConsumerGroupHeartbeatRequest:
-		key, m.stays, m.kip848 = memberKey{req.Group, req.MemberID}, req.InstanceID != nil, true
-		pollInterval = millis(req.RebalanceTimeoutMillis)
+		r.noteTxnCommit(commit)
+	default:
+		r.noteMembership(client, session, req)
 	}
-	if key.id == "" && pollInterval > 0 { // a static member sends no other join
-		r.update(client, func(s *clientState) { s.pollInterval = pollInterval })
-	}
-	if key.id == "" || len(key.group)+len(key.id)+len(client.id) > maxMemberBytes {
+}
+
+// noteMembership lists the sender of a join, sync or heartbeat, and ignores other requests.
+func (r *clientRegistry) noteMembership(client clientKey, session core.Session, req kmsg.Request) {
+	facts := memberFactsOf(req)
+	key := facts.key
+	if key.id == "" {
+		// A static member's only join has no member id, so its poll interval is kept with the client until it has one.
+		if facts.pollInterval > 0 {
+			r.update(client, func(s *clientState) { s.pollInterval = facts.pollInterval })
+		}
 		return
 	}
+	if len(key.group)+len(key.id)+len(client.id) > maxMemberBytes {
+		return
+	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	old, known := r.members[key]
-	// After a restart of the sidecar, only the client id shows Kafka Streams.
-	m.heardAt, m.stays = time.Now(), m.stays || old.stays || quirks.IsStreamsClient(client.id)
-	if m.memberProgress = old.memberProgress; !known {
+	m := ownMember{
+		client:         client,
+		session:        session,
+		heardAt:        time.Now(),
+		kip848:         facts.kip848,
+		memberProgress: old.memberProgress,
+
+		// Not every request shows this. After a restart of the sidecar, only the client id shows Kafka Streams.
+		keepsPlace: facts.keepsPlace || old.keepsPlace || quirks.IsStreamsClient(client.id),
+	}
+	if !known {
 		m.memberProgress = r.newProgress(client)
 	}
 	if session != old.session {
-		r.supersede(key.group, &m)
+		r.continueEarlierIDs(key.group, &m)
 	}
+
 	if joins, _ := api.Joins(req); joins {
-		m.pollInterval, m.polledAt, m.exit = pollInterval, m.heardAt, noExit
-	} else if m.exit == superseded {
-		m.exit = noExit
+		m.markJoined(facts.pollInterval, m.heardAt)
+	} else {
+		m.markInUse()
 	}
+
 	if !known && len(r.members) == maxOwnMembers {
-		for other := range r.members {
-			delete(r.members, other)
-			break
-		}
+		deleteArbitrary(r.members)
 	}
 	r.members[key] = m
 }
 
-// noteResponse marks the members that an answered request has removed. An unanswered one is dropped with its client.
+// deleteArbitrary removes one entry from a map that has reached its limit.
+func deleteArbitrary[K comparable, V any](entries map[K]V) {
+	for key := range entries {
+		delete(entries, key)
+		return
+	}
+}
+
+// noteResponse marks the members that a request has removed, now that it has its response. Sending a leave is not
+// enough: a queued request is dropped when its client disconnects, and the sidecar must then leave for the member.
 func (r *clientRegistry) noteResponse(req kmsg.Request) {
 	switch req := req.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
@@ -80,6 +128,7 @@ func (r *clientRegistry) noteResponse(req kmsg.Request) {
 			r.noteLeave(memberKey{req.Group, req.MemberID}, nil)
 		}
 	case *kmsg.LeaveGroupRequest:
+		// Up to v2 the request names one member, and later versions have a list.
 		r.noteLeave(memberKey{req.Group, req.MemberID}, nil)
 		for _, leaving := range req.Members {
 			r.noteLeave(memberKey{req.Group, leaving.MemberID}, leaving.Reason)
@@ -87,11 +136,12 @@ func (r *clientRegistry) noteResponse(req kmsg.Request) {
 	}
 }
 
+// noteLeave marks a member as having left. Only its first leave counts, since that has the real reason and time.
 func (r *clientRegistry) noteLeave(key memberKey, reason *string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m, known := r.members[key]; known && !m.hasLeft() {
-		m.exit, m.heardAt = exitFor(reason), time.Now()
+		m.noteLeave(reason, time.Now())
 		r.members[key] = m
 	}
 }
@@ -102,19 +152,18 @@ func (r *clientRegistry) forgetMember(key memberKey) {
 	delete(r.members, key)
 }
 
-// disconnectMembers updates the list of members after a connection has closed. The caller holds mu.
-func (r *clientRegistry) disconnectMembers(client clientKey, session core.Session, byClient bool, now time.Time) {
+// disconnectMembers updates the list of members after one of client's connections has closed, and prunes it. The caller
+// holds mu.
+func (r *clientRegistry) disconnectMembers(client clientKey, d disconnect) {
 	for key, m := range r.members {
-		if m.isOutdated(now) || m.hasLeft() && m.session == session {
+		// A member that has left stays listed only while it is connected, for the liveness probe.
+		hasLeftAndClosed := m.hasLeft() && m.session == d.session
+
+		switch {
+		case hasLeftAndClosed || m.isOutdated(d.at):
 			delete(r.members, key)
-		} else if m.client == client {
-			if m.session == session {
-				m.session = core.Session{}
-			}
-			if r.clients[client] == nil {
-				m.goneAt = now
-			}
-			m.cutOff = m.cutOff || !byClient
+		case m.client == client:
+			m.noteDisconnect(d)
 			r.members[key] = m
 		}
 	}
@@ -126,7 +175,7 @@ func (r *clientRegistry) abandonedMembers(now time.Time) map[memberKey]ownMember
 	defer r.mu.Unlock()
 	abandoned := map[memberKey]ownMember{}
 	for key, m := range r.members {
-		if r.clients[m.client] == nil && !m.cutOff && !m.stays && !m.hasLeft() && !m.isOutdated(now) {
+		if r.clients[m.client] == nil && m.needsLeave(now) {
 			abandoned[key] = m
 		}
 	}
@@ -144,4 +193,20 @@ func (r *clientRegistry) silences(now time.Time) core.Silences {
 		}
 	}
 	return silences
+}
+
+// Members returns the current and former members that are connected to this sidecar, by group.
+func (p *Proxy) Members() map[string][]core.ConnectedMember { return p.clients.connectedMembers() }
+
+func (r *clientRegistry) connectedMembers() map[string][]core.ConnectedMember {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	byGroup := map[string][]core.ConnectedMember{}
+	for key, m := range r.members {
+		if m.isConnected() {
+			byGroup[key.group] = append(byGroup[key.group], m.describe(key.id))
+		}
+	}
+	return byGroup
 }

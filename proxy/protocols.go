@@ -29,13 +29,13 @@ func (p *Proxy) servesConsumers(topicIDs bool) bool {
 func (c *conn) versionInfo() versionInfo {
 	info := c.proxy.table.versionInfo(c.listener.node)
 	if info.consumerProtocol = c.proxy.servesConsumers(info.topicIDs); info.consumerProtocol {
-		c.sawConsumers.Store(true)
+		c.sawConsumerProtocol.Store(true)
 	}
 	// Clients learn topic ids with their own login. Ours may be missing, and then we could not resolve them.
 	info.topicIDs = info.topicIDs && len(c.proxy.upstream.Brokers().Brokers) > 0
 	// franz-go chooses the protocol on its first connection. It falls back to the classic one only if a later
 	// connection advertises the heartbeat and then rejects it.
-	offered := c.proxy.clients.sawConsumers(c.registration.key, info.consumerProtocol)
+	offered := c.proxy.clients.noteConsumerProtocol(c.registration.key, info.consumerProtocol)
 	info.advertiseHeartbeat = offered && c.proxy.upstream.LacksTopicIDs()
 	return info
 }
@@ -43,7 +43,7 @@ func (c *conn) versionInfo() versionInfo {
 // mayUse reports whether the client may use an API key. Once the consumer protocol has been advertised on a connection,
 // it stays available there.
 func (c *conn) mayUse(key int16) bool {
-	return !isConsumerProtocolKey(key) || c.sawConsumers.Load() || c.versionInfo().consumerProtocol
+	return !isConsumerProtocolKey(key) || c.sawConsumerProtocol.Load() || c.versionInfo().consumerProtocol
 }
 
 // logHiddenProtocol logs why a consumer was rejected, because the client's own error gives no cause.
