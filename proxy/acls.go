@@ -4,7 +4,6 @@ import (
 	"errors"
 	"math"
 	"net"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -55,23 +54,36 @@ type exchange struct {
 }
 
 // reset discards all permissions. It is called after each step of a login, since any step could be the last.
-func (a *clientACLs) reset() { a.login, a.cache, a.pending = loginStarted, acl.Cache{}, nil }
+func (a *clientACLs) reset() {
+	a.login = loginStarted
+	a.cache = acl.Cache{}
+	a.pending = nil
+}
 
 // collect moves the results that have arrived to the cache.
 func (a *clientACLs) collect() {
 	for len(a.pending) > 0 && a.pending[0].done.Load() {
-		a.cache.Store(a.pending[0].results, a.pending[0].sentAt)
-		a.pending[0], a.pending = nil, a.pending[1:]
+		oldest := a.pending[0]
+		a.cache.Store(oldest.results, oldest.sentAt)
+		a.pending[0] = nil
+		a.pending = a.pending[1:]
 	}
 }
 
-// newCheck starts the check of a request.
-func (c *conn) newCheck() acl.Check {
-	a, now := c.acls, time.Now()
-	if a.collect(); !a.loginExpiry.IsZero() && now.After(a.loginExpiry) {
-		a.cache = acl.Cache{} // so that the broker sees a request, and closes the connection
+// forgetIfExpired discards the permissions of a login that has expired. The next check then sends a probe, on which the
+// broker closes the connection.
+func (a *clientACLs) forgetIfExpired(now time.Time) {
+	if !a.loginExpiry.IsZero() && now.After(a.loginExpiry) {
+		a.cache = acl.Cache{}
 	}
-	return acl.Check{Cache: &a.cache, Now: now, Topics: (*topicNames)(c.proxy)}
+}
+
+// newCheck brings the cache up to date, and starts the check of a request.
+func (c *conn) newCheck() acl.Check {
+	now := time.Now()
+	c.acls.collect()
+	c.acls.forgetIfExpired(now)
+	return acl.Check{Cache: &c.acls.cache, Now: now, Topics: (*topicNames)(c.proxy)}
 }
 
 // proveLogin sends the upstream a probe, which it rejects if the client has not finished its login.
@@ -97,88 +109,142 @@ func (p *topicNames) TopicName(id [16]byte) (string, bool) {
 
 func (p *topicNames) IsHidden(name string, id [16]byte) bool { return p.upstream.IsHidden(name, id) }
 
-// serveChecked serves as much of a request as the client's ACLs allow. frame has no size prefix.
-func (c *conn) serveChecked(
-	h wire.RequestHeader, r *route, s slot, req kmsg.Request, frame []byte, admitted int,
-) error {
+// serveChecked serves as much of a request as the client's ACLs allow, and pushes its slot.
+func (c *conn) serveChecked(q *wholeRequest, s slot) error {
 	check := c.newCheck()
-	plan := check.Request(req)
-	if check.Complete() && plan.Unchanged() && r.action == coordinate {
-		s.kind, s.call = slotCoordinator, c.submit(h, req, frame, admitted, s.span)
+	plan := check.Request(q.body)
+	isForCoordinator := q.route.action == coordinate
+
+	// Usually the cache grants everything, and the reader need not wait.
+	if check.Complete() && plan.Unchanged() && isForCoordinator {
+		s.kind = slotCoordinator
+		s.call = c.submit(q, s.span)
 		c.push(s)
-		return c.refresh(h, &check)
+		return c.refresh(q.header, &check)
 	}
-	if !check.Complete() || plan.Allowed == nil || r.action != coordinate {
-		c.proxy.admission.free(int64(admitted)) // a slow broker or client must not hold up the other clients
-		admitted = 0
+
+	// A slow broker or client must not hold up the other clients.
+	submitsAtOnce := check.Complete() && plan.Allowed != nil && isForCoordinator
+	if !submitsAtOnce {
+		c.freeAdmission(q)
 	}
-	var err error
-	if check.TooLarge() {
-		err = protocolErrorf(tracing.ProtocolErrorFrameSize,
-			"%s request needs over %d permissions, the limit of --client-acls; split it", kmsg.NameForKey(h.APIKey),
-			acl.MaxPermissions)
-	}
-	for err == nil && !check.Complete() {
-		if err = c.resolveMissing(h, &check); err == nil {
-			plan = check.Request(req)
-		}
-	}
+
+	plan, err := c.completePlan(q, &check, plan)
 	if err == nil {
-		s.response, err = c.execute(h, r, &s, &check, plan, frame, admitted)
+		s.response, err = c.execute(q, &s, &check, plan)
 	}
 	if err != nil {
-		s.span.Fail("connection_closed")
-		s.span.End()
+		s.failSpan()
 		return err
 	}
+
 	if denial, denied := check.Denial(); denied && plan.Denied != nil {
 		c.proxy.warnings.WarnLimited("denied "+c.session.client.Host, 1, "client is not authorized",
-			"client", c.client.RemoteAddr(), "client_id", c.clientOf(h).ID, "request", kmsg.NameForKey(h.APIKey),
+			"client", c.client.RemoteAddr(), "client_id", c.clientOf(q.header).ID, "request", kmsg.NameForKey(s.apiKey),
 			"needs", denial, "hint", "grant the ACL to the client's principal in the upstream cluster")
 	}
-	c.push(s) // the queue has not grown since the caller reserved the slot
-	return c.refresh(h, &check)
+
+	// The queue has not grown since the slot was reserved, so it still fits.
+	c.push(s)
+	return c.refresh(q.header, &check)
 }
 
-// execute carries out a plan for the request of s, and returns the whole response.
-func (c *conn) execute(
-	h wire.RequestHeader, r *route, s *slot, check *acl.Check, plan acl.Plan, frame []byte, admitted int,
-) (response kmsg.Response, err error) {
-	if req := plan.Allowed; req != nil {
-		own := new(exchange)
-		switch r.action {
-		case local:
-			found := findGroupCoordinator(req.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
-			own.frame = wire.AppendResponse(nil, 0, found)[4:]
-		default:
-			if api.TraitsOf(req).WritesOffsets && hungUp(c.client) { // it may have sent a newer commit since
-				c.proxy.admission.free(int64(admitted))
-				return nil, net.ErrClosed
-			}
-			withheld := *s
-			withheld.kind, withheld.exchange, s.span = slotWithheld, own, nil
-			withheld.call = c.submit(h, req, req.AppendTo(slices.Clone(frame[:h.Length])), admitted, withheld.span)
-			c.push(withheld)
-			err = c.awaitQueue()
+// completePlan asks the upstream about the permissions that a plan has assumed, until it has a plan that assumes none.
+func (c *conn) completePlan(q *wholeRequest, check *acl.Check, plan acl.Plan) (acl.Plan, error) {
+	if check.TooLarge() {
+		return acl.Plan{}, protocolErrorf(tracing.ProtocolErrorFrameSize,
+			"%s request needs over %d permissions, the limit of --client-acls; split it",
+			kmsg.NameForKey(q.header.APIKey), acl.MaxPermissions)
+	}
+
+	for !check.Complete() {
+		if err := c.resolveMissing(q.header, check); err != nil {
+			return acl.Plan{}, err
 		}
-		for check.Now = time.Now(); err == nil; err = c.resolveMissing(h, check) {
-			if response, err = wire.DecodeResponse(h.APIKey, h.APIVersion, own.frame); err != nil {
-				break
-			}
-			if plan.FilterResponse {
-				check.Response(req, response)
-			}
-			if check.Complete() {
-				break
-			}
+		plan = check.Request(q.body)
+	}
+	return plan, nil
+}
+
+// execute carries out the parts of a plan, and returns their merged response.
+func (c *conn) execute(q *wholeRequest, s *slot, check *acl.Check, plan acl.Plan) (kmsg.Response, error) {
+	var response kmsg.Response
+	if plan.Allowed != nil {
+		frame, err := c.executeAllowed(q, s, plan.Allowed)
+		if err != nil {
+			return nil, err
+		}
+		response, err = c.filterResponse(q.header, check, plan, frame)
+		if err != nil {
+			return nil, err
 		}
 	}
-	if err == nil && plan.Upstream != nil {
-		var relayed kmsg.Response
-		relayed, err = c.roundTripAsClient(h, plan.Upstream)
+
+	if plan.Upstream != nil {
+		relayed, err := c.roundTripAsClient(q.header, plan.Upstream)
+		if err != nil {
+			return nil, err
+		}
 		response = acl.Merge(response, relayed)
 	}
-	return acl.Merge(response, plan.Denied), err
+	return acl.Merge(response, plan.Denied), nil
+}
+
+// executeAllowed has the sidecars execute the allowed part of q, and returns their response without its size prefix.
+func (c *conn) executeAllowed(q *wholeRequest, s *slot, allowed kmsg.Request) ([]byte, error) {
+	if q.route.action == local {
+		found := findGroupCoordinator(allowed.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
+		return wire.AppendResponse(nil, 0, found)[4:], nil
+	}
+
+	// A client that has disconnected during the check may have sent a newer commit since, which this would overwrite.
+	if api.TraitsOf(allowed).WritesOffsets && hungUp(c.client) {
+		c.freeAdmission(q)
+		return nil, net.ErrClosed
+	}
+
+	part := *q
+	part.body = allowed
+	part.frame = replaceBody(q.header, q.frame, allowed)
+
+	// The part gets a slot of its own, which takes over the span.
+	withheld := *s
+	s.span = nil
+	withheld.kind = slotWithheld
+	withheld.exchange = new(exchange)
+	withheld.call = c.submit(&part, withheld.span)
+	c.push(withheld)
+
+	if err := c.awaitQueue(); err != nil {
+		return nil, err
+	}
+	return withheld.exchange.frame, nil
+}
+
+// filterResponse decodes the response to plan.Allowed, and removes what the client may not see. Filtering changes the
+// response, so it starts from the frame again whenever it has had to ask for more permissions.
+func (c *conn) filterResponse(
+	h wire.RequestHeader, check *acl.Check, plan acl.Plan, frame []byte,
+) (kmsg.Response, error) {
+	// Cached permissions may have expired while the request was executed.
+	check.Now = time.Now()
+
+	for {
+		response, err := wire.DecodeResponse(h.APIKey, h.APIVersion, frame)
+		if err != nil {
+			return nil, err
+		}
+		if plan.FilterResponse {
+			check.Response(plan.Allowed, response)
+		}
+		if check.Complete() {
+			return response, nil
+		}
+
+		if err := c.resolveMissing(h, check); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // checkOffsetsTopic returns what the client may do with a request for the local offsets topic.
@@ -191,8 +257,10 @@ func (c *conn) checkOffsetsTopic(h wire.RequestHeader, req kmsg.Request) (acl.To
 
 // runCheck repeats decide until the check is complete, and returns its last result.
 func runCheck[R, T any](c *conn, h wire.RequestHeader, req R, decide func(*acl.Check, R) T) (result T, _ error) {
-	for check := c.newCheck(); ; {
-		if result = decide(&check, req); check.Complete() {
+	check := c.newCheck()
+	for {
+		result = decide(&check, req)
+		if check.Complete() {
 			return result, c.refresh(h, &check)
 		}
 		if err := c.resolveMissing(h, &check); err != nil {
@@ -204,7 +272,8 @@ func runCheck[R, T any](c *conn, h wire.RequestHeader, req R, decide func(*acl.C
 // resolveMissing looks up the topic ids and permissions that a check is missing.
 func (c *conn) resolveMissing(h wire.RequestHeader, check *acl.Check) error {
 	if ids := check.UnknownTopicIDs(); len(ids) > 0 {
-		_ = c.refreshTopics(nil, ids) // an id that stays unknown is rejected
+		// A failure needs no handling: the check rejects an id that stays unknown.
+		_ = c.refreshTopics(nil, ids)
 	}
 	if err := c.sendProbes(h, check.Probes()); err != nil {
 		return err
@@ -256,7 +325,7 @@ func (c *conn) sendAsClient(h wire.RequestHeader, req kmsg.Request, e *exchange)
 		kind: slotProbe, apiKey: req.Key(), version: req.GetVersion(), correlation: probeCorrelation, exchange: e,
 	}
 	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.clientOf(h).ID))
-	if err := c.sendToPrimary(s, formatter.AppendRequest(nil, req, s.correlation), false); err != nil {
+	if err := c.sendToPrimary(s, formatter.AppendRequest(nil, req, s.correlation)); err != nil {
 		return c.cannotCheck(c.primary, err)
 	}
 	return nil
@@ -272,20 +341,20 @@ func (c *conn) awaitQueue() error {
 
 // receiveProbeResponse reads the upstream's response to a slotProbe. It runs on the writer goroutine.
 func (c *conn) receiveProbeResponse(s *slot) error {
-	l, e := s.upstream, s.exchange
-	defer l.requestDone()
+	up, e := s.upstream, s.exchange
+	defer up.requestDone()
 	size, err := c.awaitResponseHeader(s)
 	if err == nil && size > int(c.proxy.config.MaxFrame) {
 		err = protocolErrorf(tracing.ProtocolErrorUpstream, "response of %d bytes exceeds --max-frame", size)
 	}
 	if err != nil {
-		return c.cannotCheck(l, err)
+		return c.cannotCheck(up, err)
 	}
-	l.noAckConfirmed.Store(s.noAckSentBefore)
-	l.setReadTimeout(c.proxy.config.UpstreamTimeout)
-	frame, err := l.in.readWhole(4 + size)
+	up.noAcks.confirmUpTo(s.noAckSentBefore)
+	up.setReadTimeout(c.proxy.config.UpstreamTimeout)
+	frame, err := up.in.readWhole(4 + size)
 	if err != nil {
-		return c.cannotCheck(l, err)
+		return c.cannotCheck(up, err)
 	}
 	if e.probe == nil {
 		e.frame = frame[4:]
@@ -296,7 +365,7 @@ func (c *conn) receiveProbeResponse(s *slot) error {
 		e.results, err = e.probe.Interpret(response)
 	}
 	if err != nil {
-		return c.cannotCheck(l, err)
+		return c.cannotCheck(up, err)
 	}
 	e.done.Store(true)
 	return nil
@@ -315,16 +384,16 @@ func (c *conn) withhold(s *slot) error {
 }
 
 // cannotCheck logs why the upstream has not responded to a probe, and returns the error that disconnects the client.
-func (c *conn) cannotCheck(l *upstreamConn, cause error) error {
+func (c *conn) cannotCheck(up *upstreamConn, cause error) error {
 	switch {
 	case c.ctx.Err() != nil:
 		return net.ErrClosed
 	case errors.Is(cause, acl.ErrNotLoggedIn):
-		return c.loginFailed("err", acl.ErrNotLoggedIn, "upstream", l.address())
+		return c.loginFailed("err", acl.ErrNotLoggedIn, "upstream", up.address())
 	}
-	c.proxy.warnings.WarnLimited("acls "+l.address(), 1,
+	c.proxy.warnings.WarnLimited("acls "+up.address(), 1,
 		"upstream did not respond to a check of a client; closing the client connection",
-		"upstream", l.address(), "client", c.client.RemoteAddr(), "err", cause,
+		"upstream", up.address(), "client", c.client.RemoteAddr(), "err", cause,
 		"hint", "the broker is down, or has closed an idle connection or an expired login; the client will reconnect")
 	return errCannotCheck
 }

@@ -47,8 +47,7 @@ func (c *conn) downgradeMetadata(h wire.RequestHeader, frame []byte) ([]byte, er
 	}
 	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.MetadataRequestTopic) bool { return t.Topic == nil })
 	req.Version = lastMetadataByName
-	downgraded := req.AppendTo(slices.Clone(frame[:4+h.Length]))
-	binary.BigEndian.PutUint32(downgraded, uint32(len(downgraded)-4))
+	downgraded := replaceBody(h, frame, req)
 	binary.BigEndian.PutUint16(downgraded[6:], lastMetadataByName)
 	return downgraded, nil
 }

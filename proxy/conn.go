@@ -13,7 +13,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// conn is a client connection.
+// conn is a client connection. Its reader and writer goroutines share the fields that neither owns: those are constant,
+// atomic, or safe for concurrent use.
 type conn struct {
 	proxy            *Proxy
 	listener         *listener
@@ -35,7 +36,7 @@ type conn struct {
 	registration      registration
 	saslPassthrough   bool            // the client logged in itself, so only primary is authenticated as it
 	servedLocally     bool            // has sent a group request, or read the offsets topic
-	checkedGroups     map[string]bool // nologin.go
+	checkedGroups     map[string]bool // groups that a lookup has found safe to serve (nologin.go)
 	acls              *clientACLs     // nil unless Config.CheckACLs is set; the pointer never changes
 
 	noAckConn atomic.Pointer[upstreamConn] // carried the latest Produce with acks=0
@@ -72,18 +73,26 @@ func newConn(p *Proxy, l *listener, client net.Conn) *conn {
 	c.ctx, c.cancel = context.WithCancel(p.ctx)
 	c.in.conn = client
 	if p.config.CheckACLs {
-		c.acls, c.saslPassthrough = new(clientACLs), true // no upstream connection gets the sidecar's login
+		// The brokers must see the client's identity, so no upstream connection gets the sidecar's login.
+		c.acls, c.saslPassthrough = new(clientACLs), true
 	}
 	c.inflight.init(p.config.MaxInflight)
-	host := client.RemoteAddr().String()
-	if h, _, err := net.SplitHostPort(host); err == nil {
-		host = h
-	}
+	host := remoteHost(client)
 	if p.config.Host != "" && net.ParseIP(host).IsLoopback() {
-		host = p.config.Host // otherwise members behind different sidecars would all show 127.0.0.1
+		// Otherwise members behind different sidecars would all show 127.0.0.1.
+		host = p.config.Host
 	}
 	c.session.init(p, l.node, "/"+host, c.inflight.notifyWriter, func() bool { return hungUp(client) })
 	return c
+}
+
+// remoteHost returns the address of a connection's other end, without the port.
+func remoteHost(conn net.Conn) string {
+	addr := conn.RemoteAddr().String()
+	if host, _, err := net.SplitHostPort(addr); err == nil {
+		return host
+	}
+	return addr
 }
 
 // close closes the connection, which stops both of its goroutines. It may be called from any goroutine.
@@ -96,8 +105,8 @@ func (c *conn) close() {
 	c.closed, c.closedByClient = true, hungUp(c.client)
 	c.cancel()
 	_ = c.client.Close()
-	for _, l := range c.upstreams {
-		l.close()
+	for _, up := range c.upstreams {
+		up.close()
 	}
 }
 
@@ -116,7 +125,8 @@ func (c *conn) onExit(goroutine string) {
 			"panic", recovered, "stack", string(debug.Stack()))
 		c.close()
 	}
-	if c.exitedGoroutines.Add(1) == 2 {
+	exited := c.exitedGoroutines.Add(1)
+	if exited == 2 {
 		c.session.end()
 		c.proxy.metrics.Add(tracing.RequestsInFlight, -int64(c.inflight.len()))
 		c.inflight.abandon()
@@ -125,23 +135,32 @@ func (c *conn) onExit(goroutine string) {
 	c.proxy.running.Done()
 }
 
-// primaryUpstream returns the connection to the listener's broker, and dials it if necessary. It returns an error
-// instead of redialing if the client must be disconnected: it has logged in on the old connection, a Produce may have
-// failed on it, or it is still open although the broker's address has changed.
+// primaryUpstream returns the connection to the listener's broker, and dials it if necessary. It returns an error if
+// the client must be disconnected instead.
 func (c *conn) primaryUpstream() (*upstreamConn, error) {
-	switch l := c.primary; {
-	case l == nil:
-	case l.expired() && !l.failed():
-		c.awaitResponses(l) // on a second connection the next request could overtake them
-	case !l.dead():
-		addr := c.listener.upstream.Load()
-		isKnown := addr != nil && *addr != ""
-		if isKnown && l.dialSucceeded.Load() && l.addr != *addr {
-			return nil, errUpstreamClosed // another broker may have the old address
+	up := c.primary
+	if up == nil {
+		return c.redialPrimary()
+	}
+
+	if up.needsNewLogin() && !up.failed() {
+		// On a second connection, the next request could overtake those that are outstanding.
+		c.awaitResponses(up)
+		return c.redialPrimary()
+	}
+
+	isDead := up.checkDead()
+	if !isDead {
+		// Another broker may have the old address by now.
+		if up.dialSucceeded.Load() && c.listener.hasMovedFrom(up.addr) {
+			return nil, errUpstreamClosed
 		}
-		return l, nil
-	case c.saslPassthrough || l.noAckMayFail() || l.carriedProduce && l.outstanding.Load() > 0:
-		if !l.dialSucceeded.Load() {
+		return up, nil
+	}
+
+	// The proxy cannot repeat a client's login, and a new connection would hide that a Produce has failed.
+	if c.saslPassthrough || up.hasUnsettledProduce() {
+		if !up.dialSucceeded.Load() {
 			return nil, errUpstreamUnreachable
 		}
 		return nil, errUpstreamClosed
@@ -155,13 +174,13 @@ func (c *conn) redialPrimary() (*upstreamConn, error) {
 	if c.primary != nil && c.primary == c.shareConn.Load() {
 		return nil, errUpstreamClosed
 	}
-	c.primary = c.replaceUpstream(c.primary, c.primaryAddrs(), true)
+	c.primary = c.replaceUpstream(c.primary, c.primaryAddrs(), rolePrimary)
 	return c.primary, nil
 }
 
-// awaitResponses waits until no responses are outstanding on l.
-func (c *conn) awaitResponses(l *upstreamConn) {
-	for l.outstanding.Load() > 0 && !l.failed() && c.ctx.Err() == nil {
+// awaitResponses waits until no responses are outstanding on up.
+func (c *conn) awaitResponses(up *upstreamConn) {
+	for up.outstanding.Load() > 0 && !up.failed() && c.ctx.Err() == nil {
 		c.pause(time.Millisecond)
 	}
 }
@@ -178,43 +197,66 @@ func (c *conn) primaryAddrs() []string {
 // anyUpstream returns a connection for a request that any broker can serve: the primary while its broker seems healthy,
 // otherwise a fallback.
 func (c *conn) anyUpstream() (*upstreamConn, error) {
+	// A client's own login is valid only on the primary connection.
 	primaryAddr := c.proxy.table.addrOf(c.listener.node)
-	healthy := !c.proxy.health.suspected(primaryAddr) && (primaryAddr != "" || !c.isSuspect(c.primary))
-	if c.saslPassthrough || healthy {
+	if c.saslPassthrough || !c.isPrimarySuspect(primaryAddr) {
 		return c.primaryUpstream()
 	}
+
+	// The bootstrap listener has no broker of its own, so its primary connection can simply go to another.
 	if c.listener.node == anyNode {
 		return c.redialPrimary()
 	}
-	if c.fallback == nil || c.fallback.dead() || c.fallback.expired() || c.isSuspect(c.fallback) {
-		others := c.proxy.table.fallbackAddrs(primaryAddr, int(c.session.client.Session[0]))
+
+	if c.fallback == nil || c.fallback.checkDead() || c.fallback.needsNewLogin() || c.isSuspect(c.fallback) {
+		others := c.fallbackAddrs(primaryAddr)
 		if len(others) == 0 {
 			return c.primaryUpstream()
 		}
-		c.fallback = c.replaceUpstream(c.fallback, others, false)
+		c.fallback = c.replaceUpstream(c.fallback, others, roleFallback)
 	}
 	return c.fallback, nil
 }
 
-// isSuspect reports whether l has failed or its broker is suspected to be down.
-func (c *conn) isSuspect(l *upstreamConn) bool {
-	return l != nil && (l.failed() || l.dialSucceeded.Load() && c.proxy.health.suspected(l.addr))
+// fallbackAddrs returns the brokers to try instead of avoid. Their order depends on the random session id, which
+// spreads the clients over them.
+func (c *conn) fallbackAddrs(avoid string) []string {
+	return c.proxy.table.fallbackAddrs(avoid, int(c.session.client.Session[0]))
 }
 
-// replaceUpstream dials a new upstream connection and retires old, whose outstanding responses are still read. primary
-// means that addrs belong to the listener's broker.
-func (c *conn) replaceUpstream(old *upstreamConn, addrs []string, primary bool) *upstreamConn {
+// isPrimarySuspect reports whether the listener's broker, at addr, seems to be down. If the listener has no address, it
+// judges the broker that the primary connection has reached.
+func (c *conn) isPrimarySuspect(addr string) bool {
+	if addr == "" {
+		return c.primary != nil && c.isSuspect(c.primary)
+	}
+	return c.proxy.health.suspected(addr)
+}
+
+// isSuspect reports whether up has failed or its broker is suspected to be down.
+func (c *conn) isSuspect(up *upstreamConn) bool {
+	if up.failed() {
+		return true
+	}
+	return up.dialSucceeded.Load() && c.proxy.health.suspected(up.addr)
+}
+
+// replaceUpstream dials a new upstream connection and retires old, if any, whose outstanding responses are still read.
+func (c *conn) replaceUpstream(old *upstreamConn, addrs []string, role upstreamRole) *upstreamConn {
 	if old != nil {
 		old.retire()
 	}
-	l := c.newUpstreamConn(addrs, primary)
+	up := c.newUpstreamConn(addrs, role)
+
 	c.mu.Lock()
 	c.upstreams = slices.DeleteFunc(c.upstreams, (*upstreamConn).isClosed)
-	c.upstreams = append(c.upstreams, l)
+	c.upstreams = append(c.upstreams, up)
 	closed := c.closed
 	c.mu.Unlock()
+
+	// If close has already run, it has missed this connection.
 	if closed {
-		l.close()
+		up.close()
 	}
-	return l
+	return up
 }

@@ -13,10 +13,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+const (
+	dialTimeout      = 3 * time.Second        // for connect and ApiVersions, across all addresses
+	dialStagger      = 250 * time.Millisecond // delay before trying the next address in parallel
+	maxVersionsBytes = 1 << 20                // size limit of an ApiVersions response
+)
+
 var (
 	errSelfLoop = errors.New("the address is one of this sidecar's own listeners: " +
 		"check --upstream and the broker's advertised.listeners")
 	errNoAddress = errors.New("no upstream address is known")
+)
+
+// loginMode says who logs in on a new broker connection.
+type loginMode uint8
+
+const (
+	sidecarLogsIn loginMode = iota // with Config.Authenticate, if that is set
+	clientLogsIn
 )
 
 // dialResult is a newly established connection to a broker.
@@ -29,7 +43,7 @@ type dialResult struct {
 
 // dialFirst connects to the first of addrs that responds to ApiVersions. If an address is slow, the next is tried in
 // parallel. On error, the result holds the address that failed last, or the first one after a timeout.
-func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login bool) (dialResult, error) {
+func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) (dialResult, error) {
 	if len(addrs) == 0 {
 		return dialResult{}, errNoAddress
 	}
@@ -69,7 +83,8 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login bool) (dial
 				p.health.clear(r.addr)
 				return r.dialResult, nil
 			}
-			if failed++; failed == len(addrs) {
+			failed++
+			if failed == len(addrs) {
 				return r.dialResult, r.err
 			}
 			if started < len(addrs) {
@@ -84,9 +99,9 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login bool) (dial
 	}
 }
 
-// connect dials addr, authenticates if login is set, and fetches the broker's API versions.
-func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialResult, err error) {
-	r.addr = addr
+// connect dials addr, logs in unless the client will, and fetches the broker's API versions.
+func (p *Proxy) connect(ctx context.Context, addr string, login loginMode) (reached dialResult, err error) {
+	reached.addr = addr
 	p.metrics.Add(tracing.UpstreamDials, 1)
 	conn, err := p.config.Dial(ctx, "tcp", addr)
 	if err == nil && p.table.isSelf(conn.RemoteAddr(), conn.LocalAddr()) {
@@ -95,33 +110,37 @@ func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialRes
 	}
 	if err != nil {
 		p.dialFailed(ctx, addr, err)
-		return r, fmt.Errorf("connect to %s: %w", addr, err)
+		return reached, fmt.Errorf("connect to %s: %w", addr, err)
 	}
 	disablePacing(conn)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	step := "log in to"
-	if login && p.config.Authenticate != nil {
-		r.loginExpiry, err = p.config.Authenticate(ctx, conn, addr)
+	if login == sidecarLogsIn && p.config.Authenticate != nil {
+		reached.loginExpiry, err = p.config.Authenticate(ctx, conn, addr)
 	}
 	if err == nil {
 		step = "ApiVersions request to"
-		r.versions, err = negotiateVersions(conn)
+		reached.versions, err = negotiateVersions(conn)
 	}
-	if !stop() && (err == nil || errors.Is(err, net.ErrClosed)) {
+	// If ctx has closed the connection, that is the real cause, and even a completed exchange is useless.
+	closedByContext := !stop()
+	if closedByContext && (err == nil || errors.Is(err, net.ErrClosed)) {
 		err = fmt.Errorf("no response: %w", ctx.Err())
 	}
 	if err != nil {
 		_ = conn.Close()
 		p.dialFailed(ctx, addr, err)
-		return r, fmt.Errorf("%s %s: %w", step, addr, err)
+		return reached, fmt.Errorf("%s %s: %w", step, addr, err)
 	}
-	r.conn = conn
-	return r, nil
+	reached.conn = conn
+	return reached, nil
 }
 
+// dialFailed counts a failed dial, and makes the broker a suspect unless the address is the sidecar's own.
 func (p *Proxy) dialFailed(ctx context.Context, addr string, err error) {
 	if errors.Is(ctx.Err(), context.Canceled) {
-		return // no longer needed
+		// Another address has responded first, or the client has left. The broker is not at fault.
+		return
 	}
 	p.metrics.Add(tracing.UpstreamDialsFailed, 1)
 	if errors.Is(err, errSelfLoop) {
@@ -161,7 +180,8 @@ func negotiateVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
 
 func exchangeVersions(conn net.Conn, req *kmsg.ApiVersionsRequest) (*kmsg.ApiVersionsResponse, error) {
 	resp, err := wire.RoundTrip(conn, "offset-sidecar", req, maxVersionsBytes)
-	if other := (*wire.InvalidFrameError)(nil); errors.As(err, &other) {
+	var invalid *wire.InvalidFrameError
+	if errors.As(err, &invalid) {
 		return nil, fmt.Errorf("not a Kafka broker: %w", err)
 	}
 	if err != nil {

@@ -9,113 +9,201 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// wholeRequest is a request that the reader holds in memory, on its way to a slot. It belongs to the reader goroutine.
+type wholeRequest struct {
+	header wire.RequestHeader
+	route  *route
+	frame  []byte       // with the size prefix
+	body   kmsg.Request // nil until it is decoded
+
+	// admittedBytes is its share of Proxy.admission. Every path must end in submit or freeAdmission.
+	admittedBytes int
+}
+
 // dispatch handles a fully read request that its header did not route upstream. Its body may still do so.
 func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	s := slot{apiKey: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID, retainedBytes: len(frame)}
 	if h.APIKey == keyApiVersions {
 		return c.handleAPIVersions(h, s, frame)
 	}
-	if r.inspect != nil {
-		var err error
-		if r, err = r.refine(c.proxy, request{RequestHeader: h, frame: frame[4:], client: c.clientOf(h)}); err != nil {
-			return err
-		}
-	}
-	if !c.mayUse(h.APIKey) {
-		r = &hiddenProtocol
-		c.logHiddenProtocol(h.APIKey)
-	}
-	if s.turn = c.awaitTxnTurn(h, frame[4+h.Length:]); s.turn != nil && hungUp(c.client) {
-		s.turn.end()
-		return net.ErrClosed // as in readRequest, since the process may have been frozen during the wait
-	}
-	admitted, refused := 0, false
-	if r.action == coordinate && !r.rebalance {
-		ok, err := c.admit(len(frame))
-		if err != nil {
-			return err
-		}
-		if refused = !ok; ok {
-			admitted = len(frame)
-		}
-	}
-	req, err := wire.DecodeRequest(h, frame[4:])
+
+	r, err := c.routeByBody(h, r, frame)
 	if err != nil {
-		c.proxy.admission.free(int64(admitted))
+		return err
+	}
+	q := wholeRequest{header: h, route: r, frame: frame}
+
+	// If the process was frozen during this wait, the client may have moved on to its next transaction.
+	s.turn = c.awaitTxnTurn(h, frame[4+h.Length:])
+	if s.turn != nil && hungUp(c.client) {
+		s.turn.end()
+		return net.ErrClosed
+	}
+
+	admitted, err := c.admitRequest(&q)
+	if err != nil {
+		return err
+	}
+
+	// Even a request that was not admitted is decoded, because its error response must list its groups and partitions.
+	q.body, err = wire.DecodeRequest(h, frame[4:])
+	if err != nil {
+		c.freeAdmission(&q)
 		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 	}
-	if commit, ok := req.(*kmsg.TxnOffsetCommitRequest); ok {
+
+	if commit, ok := q.body.(*kmsg.TxnOffsetCommitRequest); ok {
 		c.proxy.expectedCommits.Delete(producerKey{commit.TransactionalID, commit.ProducerID})
 	}
 	if r.action != refuse {
-		s.span = c.proxy.trace(h, req, c.session.client.Host, nil)
+		s.span = c.proxy.trace(h, q.body, c.session.client.Host, nil)
 	}
-	if refused {
-		s.response = c.overloadResponse(req)
-	} else if r == &viewRoute {
-		s.response, err = c.serveView(h, req.(*kmsg.IncrementalAlterConfigsRequest))
-	} else if ids := c.uncheckedGroups(req); len(ids) > 0 && r.action == coordinate {
-		c.proxy.admission.free(int64(admitted)) // a slow broker must not hold up the other clients
-		admitted = 0
-		s.response, err = c.checkGroups(h, req, ids)
-	} else if r.action == local && c.checksGroups() {
-		s.response, err = c.findUpstreamCoordinator(h, req.(*kmsg.FindCoordinatorRequest))
+
+	if admitted {
+		s.response, err = c.intercept(&q)
+	} else {
+		s.response = c.overloadResponse(q.body)
 	}
-	switch {
-	case err != nil:
-		s.span.Fail("connection_closed")
-		s.span.End()
+	if err != nil {
+		s.failSpan()
 		return err
-	case s.response != nil:
-	case c.acls != nil && (r.action == coordinate || r.action == local):
-		return c.serveChecked(h, r, s, req, frame[4:], admitted)
-	case r.action == coordinate:
-		s.kind, s.call = slotCoordinator, c.submit(h, req, frame[4:], admitted, s.span)
-	case r.action == refuse:
-		s.response = unsupported(req)
-	case r.toUpstream():
-		return c.sendToAny(h, r, s, frame)
+	}
+	if s.response != nil {
+		c.push(s)
+		return nil
+	}
+	return c.followRoute(&q, s)
+}
+
+// routeByBody returns the final route of a fully read request, given the one that its header has chosen.
+func (c *conn) routeByBody(h wire.RequestHeader, r *route, frame []byte) (*route, error) {
+	if r.inspect != nil {
+		refined, err := r.refine(c.proxy, request{RequestHeader: h, frame: frame[4:], client: c.clientOf(h)})
+		if err != nil {
+			return nil, err
+		}
+		r = refined
+	}
+
+	if isConsumerProtocolKey(h.APIKey) && !c.offerConsumerProtocol() {
+		c.logHiddenProtocol(h.APIKey)
+		return &hiddenProtocol, nil
+	}
+	return r, nil
+}
+
+// admitRequest is like admit, but records the bytes in q. It lets rebalance requests pass at once, as well as those
+// that are not for the coordinator.
+func (c *conn) admitRequest(q *wholeRequest) (admitted bool, err error) {
+	if q.route.action != coordinate || q.route.rebalance {
+		return true, nil
+	}
+
+	admitted, err = c.admit(len(q.frame))
+	if admitted {
+		q.admittedBytes = len(q.frame)
+	}
+	return admitted, err
+}
+
+// freeAdmission returns a request's share of the admission limit before any call has taken it over.
+func (c *conn) freeAdmission(q *wholeRequest) {
+	c.proxy.admission.free(int64(q.admittedBytes))
+	q.admittedBytes = 0
+}
+
+// intercept serves views (view.go), and does the lookups for a client that has a login while the sidecar has none
+// (nologin.go). It returns no response if the request is to follow its route.
+func (c *conn) intercept(q *wholeRequest) (kmsg.Response, error) {
+	switch {
+	case q.route == &viewRoute:
+		return c.serveView(q.header, q.body.(*kmsg.IncrementalAlterConfigsRequest))
+	case q.route.action == local && c.checksGroups():
+		return c.findUpstreamCoordinator(q.header, q.body.(*kmsg.FindCoordinatorRequest))
+	case q.route.action == coordinate:
+		if groups := c.uncheckedGroups(q.body); len(groups) > 0 {
+			// A slow broker must not hold up the other clients.
+			c.freeAdmission(q)
+			return c.checkGroups(q.header, q.body, groups)
+		}
+	}
+	return nil, nil
+}
+
+// followRoute sends a decoded request to its destination, and pushes its slot.
+func (c *conn) followRoute(q *wholeRequest, s slot) error {
+	switch {
+	case q.route.toUpstream():
+		return c.sendToAny(q.header, q.route, s, q.frame)
+	case q.route.action == refuse:
+		s.response = unsupported(q.body)
+	case c.acls != nil:
+		return c.serveChecked(q, s)
+	case q.route.action == coordinate:
+		s.kind = slotCoordinator
+		s.call = c.submit(q, s.span)
 	default:
-		s.response = findGroupCoordinator(req.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
+		// ApiVersions and views have been served, so no other local request is left.
+		s.response = findGroupCoordinator(q.body.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
 	}
 	c.push(s)
-	if h.APIKey == keySaslHandshake {
+
+	// The only handshake that is not relayed is v0. The client gets its refusal, and is then disconnected.
+	if q.header.APIKey == keySaslHandshake {
 		return c.rejectHandshakeV0()
 	}
 	return nil
 }
 
-// submit sends a request to the coordinator. frame has no size prefix.
-func (c *conn) submit(h wire.RequestHeader, req kmsg.Request, frame []byte, admitted int, span *tracing.Span) *call {
+// submit sends a request to the coordinator. The returned call takes over its admitted bytes.
+func (c *conn) submit(q *wholeRequest, span *tracing.Span) *call {
 	c.markServedLocally()
-	c.lookUpSubscription(req)
-	c.proxy.reportGone(c.proxy.clients.observe(&c.registration, req))
-	c.proxy.clients.noteMember(c.registration.key, c.session.client.Session, req)
-	return c.session.submit(req, translateRequest(h, req, frame), h.ClientID, admitted, span)
+	c.lookUpSubscription(q.body)
+
+	// The coordinator must learn of departed members before the join that may take their place.
+	departed := c.proxy.clients.observe(&c.registration, q.body)
+	c.proxy.reportGone(departed)
+	c.proxy.clients.noteMember(c.registration.key, c.session.client.Session, q.body)
+
+	frame := translateRequest(q.header, q.body, q.frame[4:])
+	return c.session.submit(q.body, frame, q.header.ClientID, q.admittedBytes, span)
 }
 
-func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) error {
-	if req, ok := (request{RequestHeader: h, frame: frame[4:]}).decode().(*kmsg.ApiVersionsRequest); ok {
-		if first := !c.librdkafka.Swap(quirks.IsLibrdkafka(req)); first && quirks.IsLibrdkafka(req) {
-			c.unusedBy.Store(new(c.registration.key))
-			c.proxy.clients.update(c.registration.key, func(s *clientState) { s.librdkafka = true })
-		}
+// handleAPIVersions pushes the slot for an ApiVersions request. If no broker has been reached yet, the writer builds
+// the response once a dial has finished or failed.
+func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) (err error) {
+	decoded := request{RequestHeader: h, frame: frame[4:]}.decode()
+	if req, ok := decoded.(*kmsg.ApiVersionsRequest); ok {
+		c.noteClientSoftware(req)
 	}
-	info := c.versionInfo()
-	if info.upstream == nil { // no broker reached yet: respond once the dial has finished or failed
-		s.kind, s.request = slotVersions, frame
-		var err error
-		if s.upstream, err = c.primaryUpstream(); err != nil {
+
+	info := c.offerVersions()
+	if info.upstream == nil {
+		s.kind = slotVersions
+		s.request = frame
+		s.upstream, err = c.primaryUpstream()
+		if err != nil {
 			return err
 		}
 		c.push(s)
 		return nil
 	}
-	resp, err := apiVersions(h, frame[4:], info)
+
+	s.response, err = apiVersions(h, frame[4:], info)
 	if err != nil {
 		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 	}
-	s.response = resp
 	c.push(s)
 	return nil
+}
+
+// noteClientSoftware records whether the client is librdkafka, which needs several workarounds. Repeating ApiVersions
+// does not make a connection count as unused again.
+func (c *conn) noteClientSoftware(req *kmsg.ApiVersionsRequest) {
+	isLibrdkafka := quirks.IsLibrdkafka(req)
+	wasLibrdkafka := c.librdkafka.Swap(isLibrdkafka)
+	if isLibrdkafka && !wasLibrdkafka {
+		c.unusedBy.Store(new(c.registration.key))
+		c.proxy.clients.update(c.registration.key, func(s *clientState) { s.librdkafka = true })
+	}
 }

@@ -66,11 +66,11 @@ func (p *Proxy) probe(addr string) {
 	defer p.health.clear(addr)
 	for {
 		ctx, cancel := context.WithTimeout(p.ctx, dialTimeout)
-		r, err := p.connect(ctx, addr, true)
+		reached, err := p.connect(ctx, addr, sidecarLogsIn)
 		cancel()
 		if err == nil {
-			_ = r.conn.Close()
-			p.table.learnVersions(addr, r.versions)
+			_ = reached.conn.Close()
+			p.table.learnVersions(addr, reached.versions)
 			p.logger.Info("upstream broker is reachable again", "upstream", addr)
 			p.upstream.RequestRefresh()
 			return

@@ -3,64 +3,26 @@ package proxy
 import (
 	"sync/atomic"
 	"time"
-
-	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // maxRetainedBytes limits the frames that a connection keeps in memory until they are answered: group requests, and
 // requests that may be retried on another broker. Further requests wait in the socket.
 const maxRetainedBytes = 16 << 20
 
-// clockBase is the reference for slot times. time.Since reads only the monotonic clock, at half the cost of time.Now.
-var clockBase = time.Now()
-
-// slotKind identifies the source of a response.
-type slotKind uint8
-
-const (
-	slotLocal       slotKind = iota // already in slot.response
-	slotCoordinator                 // the coordinator, through slot.call
-	slotRelayed                     // a broker, through slot.upstream
-	slotVersions                    // the proxy, once the dial has fetched the upstream's versions
-	slotTopic                       // the local offsets topic
-	slotProbe                       // a broker; the response is for the reader, not the client (acls.go)
-	slotWithheld                    // the coordinator; likewise
-)
-
-// slot is a request that has been read and not yet answered. It belongs to the reader until it is pushed, then to the
-// writer.
-type slot struct {
-	kind            slotKind
-	rewrite         bool // the response contains broker addresses
-	idempotent      bool // safe to retry on another broker after a short timeout
-	txn             bool // only for the transaction coordinator, although request is kept
-	apiKey          int16
-	version         int16
-	correlation     int32
-	pushedAt        time.Duration // time of the push, since clockBase
-	maxWait         time.Duration // how long the request allows the broker to wait
-	response        kmsg.Response
-	call            *call
-	split           *splitRequest // set if the request involves the local offsets topic
-	exchange        *exchange     // set if the response is for the reader
-	upstream        *upstreamConn
-	noAckSentBefore uint32 // upstream.noAckSent when the request was sent
-	retainedBytes   int    // memory retained until the response is written
-	request         []byte // the whole frame, if any broker can serve it or txn is set
-	span            *tracing.Span
-	turn            *txnTurn // set for a transactional Produce or a TxnOffsetCommit
-}
-
 // slotChunk is the ring's unit of allocation. There may be thousands of clients, most with few outstanding requests.
-type slotChunk [8]slot
+type slotChunk [slotsPerChunk]slot
+
+const slotsPerChunk = 8
 
 // maxChunks is the ring's length in chunks. It is a power of two, and large enough that a chunk is empty before the
 // ring wraps around to it.
 const maxChunks = 16
 
-// inflight is a connection's queue of slots: a single-producer, single-consumer ring. readRequests pushes and
-// writeResponses pops. Its size limits the client's outstanding requests (--max-inflight).
+// inflight is a connection's queue of slots, which keeps its responses in request order. Its size limits the client's
+// outstanding requests (--max-inflight).
+//
+// It is a ring without a lock. Only the reader pushes, and it advances tail after filling a slot. Only the writer pops,
+// and it advances head after clearing one.
 type inflight struct {
 	size          int // at most 64
 	ring          [maxChunks]*slotChunk
@@ -69,22 +31,20 @@ type inflight struct {
 	retainedBytes atomic.Int64              // sum of slot.retainedBytes
 	ended         atomic.Bool               // nothing more will be pushed
 
-	writerWaiting   atomic.Bool
-	wakeWriter      chan struct{}                // capacity 1
-	watchedUpstream atomic.Pointer[upstreamConn] // the idle writer is blocked reading this connection
-	readerWaiting   atomic.Bool
-	wakeReader      chan struct{} // capacity 1
+	writer          sleeper                      // waits for a slot, or for its response
+	watchedUpstream atomic.Pointer[upstreamConn] // the idle writer is blocked reading this connection instead
+	reader          sleeper                      // waits for slots to be popped
 }
 
 func (q *inflight) init(size int) {
-	q.size = min(size, (maxChunks-1)*len(slotChunk{}))
-	q.wakeWriter = make(chan struct{}, 1)
-	q.wakeReader = make(chan struct{}, 1)
+	q.size = min(size, (maxChunks-1)*slotsPerChunk)
+	q.writer.init()
+	q.reader.init()
 }
 
 // at returns the location of the nth slot ever pushed.
 func (q *inflight) at(n uint32) (chunk **slotChunk, index int) {
-	return &q.ring[n/uint32(len(slotChunk{}))%maxChunks], int(n % uint32(len(slotChunk{})))
+	return &q.ring[n/slotsPerChunk%maxChunks], int(n % slotsPerChunk)
 }
 
 func (q *inflight) len() int { return int(q.tail.Load() - q.head.Load()) }
@@ -108,32 +68,28 @@ func (q *inflight) push(s slot) {
 	}
 	chunk, index := q.at(tail)
 	if *chunk == nil {
-		if *chunk = q.spare.Swap(nil); *chunk == nil {
-			*chunk = new(slotChunk)
-		}
+		*chunk = q.spare.Swap(nil)
+	}
+	if *chunk == nil {
+		*chunk = new(slotChunk)
 	}
 	(*chunk)[index] = s
 	q.tail.Store(tail + 1)
 }
 
-// notifySent wakes the writer after a request was sent on l, unless the writer is already reading from l.
-func (q *inflight) notifySent(l *upstreamConn) {
-	if q.watchedUpstream.Load() != l {
+// notifySent wakes the writer after a request was sent on up, unless the writer is already reading from up.
+func (q *inflight) notifySent(up *upstreamConn) {
+	if q.watchedUpstream.Load() != up {
 		q.notifyWriter()
 	}
 }
 
 // notifyWriter wakes the writer if it is waiting.
 func (q *inflight) notifyWriter() {
-	if l := q.watchedUpstream.Load(); l != nil {
-		l.interrupt(q)
+	if up := q.watchedUpstream.Load(); up != nil {
+		up.interrupt(q)
 	}
-	if q.writerWaiting.Load() && q.writerWaiting.Swap(false) {
-		select {
-		case q.wakeWriter <- struct{}{}:
-		default:
-		}
-	}
+	q.writer.notify()
 }
 
 // end notifies the writer that no more slots will be pushed.
@@ -152,10 +108,19 @@ func (q *inflight) oldest() *slot {
 	return &(*chunk)[index]
 }
 
+// hasWork reports whether the writer has a slot to answer, or must exit. Only the writer may call it.
+func (q *inflight) hasWork() bool { return q.oldest() != nil || q.ended.Load() }
+
+// isFinished reports whether the last slot has been popped. It reads ended first: in the other order, the reader could
+// push a slot and end between the two checks. Only the writer may call it.
+func (q *inflight) isFinished() bool { return q.ended.Load() && q.oldest() == nil }
+
 // hasGroupRequest reports whether a request for the coordinator is in the queue. Only the writer may call it.
 func (q *inflight) hasGroupRequest() bool {
-	for n, tail := q.head.Load(), q.tail.Load(); n != tail; n++ {
-		if chunk, index := q.at(n); (*chunk)[index].kind == slotCoordinator {
+	tail := q.tail.Load()
+	for n := q.head.Load(); n != tail; n++ {
+		chunk, index := q.at(n)
+		if (*chunk)[index].kind == slotCoordinator {
 			return true
 		}
 	}
@@ -167,25 +132,25 @@ func (q *inflight) pop() {
 	head := q.head.Load()
 	chunk, index := q.at(head)
 	s := &(*chunk)[index]
+
 	s.span.End()
 	s.turn.end()
 	if s.retainedBytes > 0 {
 		q.retainedBytes.Add(-int64(s.retainedBytes))
 	}
-	if *s = (slot{}); index == len(slotChunk{})-1 {
+	*s = slot{}
+
+	// An emptied chunk leaves the ring, so that a connection with few outstanding requests never holds all of them.
+	if index == slotsPerChunk-1 {
 		q.spare.Store(*chunk)
 		*chunk = nil
 	}
+
 	q.head.Store(head + 1)
-	if q.readerWaiting.Load() && q.readerWaiting.Swap(false) {
-		select {
-		case q.wakeReader <- struct{}{}:
-		default:
-		}
-	}
+	q.reader.notify()
 }
 
-// abandon ends the spans of unanswered requests.
+// abandon ends the spans and turns of unanswered requests, after both goroutines have exited.
 func (q *inflight) abandon() {
 	for s := q.oldest(); s != nil; s = q.oldest() {
 		s.span.Fail("connection_closed")

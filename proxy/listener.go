@@ -28,12 +28,19 @@ func (l *listener) close() {
 	}
 }
 
+// hasMovedFrom reports whether the listener's broker is known to have an address other than addr.
+func (l *listener) hasMovedFrom(addr string) bool {
+	current := l.upstream.Load()
+	return current != nil && *current != "" && *current != addr
+}
+
 // failureDelay returns how long to wait before disconnecting a client whose broker is unreachable. Clients reset their
 // backoff whenever a connection opens, so without the delay they would reconnect in a tight loop.
 func (l *listener) failureDelay() time.Duration {
 	return min(failureDelayMin<<min(max(l.dialFailures.Load()-1, 0), 8), failureDelayMax)
 }
 
+// recordDial counts the consecutive failures to reach the listener's broker, which lengthen failureDelay.
 func (l *listener) recordDial(err error) {
 	if err == nil {
 		l.dialFailures.Store(0)

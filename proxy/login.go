@@ -18,16 +18,27 @@ var errLoginFailed = errors.New("the client's login failed")
 func isLogin(key int16) bool { return key == keySaslHandshake || key == keySaslAuthenticate }
 
 // startLogin is called before a SaslHandshake is relayed. It replaces the upstream connection if the sidecar has logged
-// in on it, or if it has closed. A connection that carries only group requests looks idle to the broker, which closes
-// it.
-func (c *conn) startLogin() (err error) {
-	l := c.primary
-	sidecarLogsIn := !c.saslPassthrough && c.proxy.config.Authenticate != nil
-	if sidecarLogsIn || c.acls == nil && l != nil && l.dead() && l.outstanding.Load() == 0 && !l.noAckMayFail() {
-		c.saslPassthrough = true
-		_, err = c.redialPrimary()
+// in on it, or if it was closed for being idle.
+func (c *conn) startLogin() error {
+	hasSidecarLogin := !c.saslPassthrough && c.proxy.config.Authenticate != nil
+	if !hasSidecarLogin && !c.checkPrimaryIdledOut() {
+		return nil
 	}
+
+	c.saslPassthrough = true
+	_, err := c.redialPrimary()
 	return err
+}
+
+// checkPrimaryIdledOut reports whether the primary connection has closed without losing a request, and may be replaced.
+// A client that sends only group requests looks idle to its broker.
+func (c *conn) checkPrimaryIdledOut() bool {
+	// A client whose ACLs are checked has one upstream connection, and ends with it.
+	up := c.primary
+	if c.acls != nil || up == nil {
+		return false
+	}
+	return up.checkDead() && up.outstanding.Load() == 0 && !up.noAckMayFail()
 }
 
 // awaitLogin blocks the reader until the upstream has accepted the SASL request just sent. After a rejection the slot
@@ -80,7 +91,7 @@ func (c *conn) relayLogin(s *slot, frame []byte) error {
 	if err != nil {
 		return badResponseError(err)
 	}
-	c.append(frame)
+	c.bufferFrame(frame)
 	if code != 0 {
 		return c.loginFailed("err", kerr.ErrorForCode(code), "upstream", s.upstream.addr)
 	}

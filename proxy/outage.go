@@ -36,17 +36,23 @@ func (c *conn) respondInOutage(s *slot, cause error) error {
 // awaitSlowUpstream responds from the cache, unless the broker is merely slow: it has the request, and responds to its
 // probe. Cached partitions have no leader, so they would stop clients that still work.
 func (c *conn) awaitSlowUpstream(s *slot, cached kmsg.Response) error {
-	l, deadline := s.upstream, clockBase.Add(s.pushedAt+c.proxy.config.UpstreamTimeout)
-	for retried := false; l.awaitsLateResponse() && !c.inflight.hasGroupRequest(); retried = true {
-		if c.pollLateResponse(l) {
-			l.responsesToDiscard--
-			return c.relay(s)
+	up := s.upstream
+	deadline := s.deadline(c.proxy.config.UpstreamTimeout)
+	retried := false
+
+	// Responses are ordered, so the wait ends as soon as it would delay that of a group request.
+	for up.awaitsLateResponse() && !c.inflight.hasGroupRequest() {
+		if c.pollLateResponse(up) {
+			return c.relayLate(s)
 		}
-		if c.proxy.health.suspected(l.addr) || time.Now().After(deadline) {
+		if c.proxy.health.suspected(up.addr) || time.Now().After(deadline) {
 			break
 		}
-		if !retried { // the connection may be half-open
-			if frame, _, err := c.proxy.roundTrip(c.ctx, []string{l.addr}, s); err == nil {
+
+		// The broker is up, so this connection may be half-open. The request is repeated once on a new one.
+		if !retried {
+			retried = true
+			if frame, _, err := c.proxy.roundTrip(c.ctx, []string{up.addr}, s); err == nil {
 				return c.deliver(s, frame)
 			}
 		}
@@ -60,7 +66,7 @@ func (c *conn) awaitSlowUpstream(s *slot, cached kmsg.Response) error {
 // connection for both. They get partial, in which uncached topics have REQUEST_TIMED_OUT, or are disconnected if
 // partial is nil. librdkafka would misread that error, and has a separate connection for its group.
 func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error {
-	deadline := clockBase.Add(s.pushedAt + c.proxy.config.UpstreamTimeout)
+	deadline := s.deadline(c.proxy.config.UpstreamTimeout)
 	for time.Now().Before(deadline) && c.ctx.Err() == nil {
 		if c.inflight.hasGroupRequest() && !c.librdkafka.Load() {
 			if partial == nil {
@@ -69,8 +75,7 @@ func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error 
 			return c.respondCached(s, partial)
 		}
 		if c.pollLateResponse(s.upstream) {
-			s.upstream.responsesToDiscard--
-			return c.relay(s)
+			return c.relayLate(s)
 		}
 		if frame, err := c.tryHealthyBrokers(s, ""); err == nil {
 			return c.deliver(s, frame)
@@ -79,23 +84,24 @@ func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error 
 	return cause
 }
 
-// awaitsLateResponse reports whether a response that has timed out may still arrive.
-func (l *upstreamConn) awaitsLateResponse() bool {
-	return l.dialSucceeded.Load() && !l.broken.Load() && l.responsesToDiscard > 0
-}
-
 // pollLateResponse waits for up to outagePoll, and reports whether a response that had timed out is now arriving.
-func (c *conn) pollLateResponse(l *upstreamConn) bool {
-	if !l.awaitsLateResponse() {
+func (c *conn) pollLateResponse(up *upstreamConn) bool {
+	if !up.awaitsLateResponse() {
 		c.pause(outagePoll)
 		return false
 	}
-	l.setReadTimeout(outagePoll)
-	err := l.in.fill(8)
+	up.setReadTimeout(outagePoll)
+	err := up.in.fill(responseHeaderBytes)
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		l.broken.Store(true)
+		up.markBroken()
 	}
 	return err == nil
+}
+
+// relayLate relays the response to a request that had timed out, instead of discarding it.
+func (c *conn) relayLate(s *slot) error {
+	s.upstream.late.remove()
+	return c.relay(s)
 }
 
 // respondCached writes a cached response, merged with the local offsets topic if the request includes it.

@@ -25,25 +25,29 @@ func (p *Proxy) servesConsumers(topicIDs bool) bool {
 	return topicIDs && p.config.ConsumerProtocol != nil && p.config.ConsumerProtocol()
 }
 
-// versionInfo returns the input for this connection's ApiVersions responses.
-func (c *conn) versionInfo() versionInfo {
+// offerVersions returns the input for an ApiVersions response on this connection. If that includes the consumer
+// protocol, it records the offer, which cannot be taken back.
+func (c *conn) offerVersions() versionInfo {
 	info := c.proxy.table.versionInfo(c.listener.node)
-	if info.consumerProtocol = c.proxy.servesConsumers(info.topicIDs); info.consumerProtocol {
+	info.consumerProtocol = c.proxy.servesConsumers(info.topicIDs)
+	if info.consumerProtocol {
 		c.sawConsumerProtocol.Store(true)
 	}
+
 	// Clients learn topic ids with their own login. Ours may be missing, and then we could not resolve them.
 	info.topicIDs = info.topicIDs && len(c.proxy.upstream.Brokers().Brokers) > 0
+
 	// franz-go chooses the protocol on its first connection. It falls back to the classic one only if a later
 	// connection advertises the heartbeat and then rejects it.
-	offered := c.proxy.clients.noteConsumerProtocol(c.registration.key, info.consumerProtocol)
-	info.advertiseHeartbeat = offered && c.proxy.upstream.LacksTopicIDs()
+	everOffered := c.proxy.clients.noteConsumerProtocol(c.registration.key, info.consumerProtocol)
+	info.advertiseHeartbeat = everOffered && c.proxy.upstream.LacksTopicIDs()
 	return info
 }
 
-// mayUse reports whether the client may use an API key. Once the consumer protocol has been advertised on a connection,
-// it stays available there.
-func (c *conn) mayUse(key int16) bool {
-	return !isConsumerProtocolKey(key) || c.sawConsumerProtocol.Load() || c.versionInfo().consumerProtocol
+// offerConsumerProtocol makes the consumer protocol available on this connection if it can be served now, and reports
+// whether it is available. Once offered, it stays so.
+func (c *conn) offerConsumerProtocol() bool {
+	return c.sawConsumerProtocol.Load() || c.offerVersions().consumerProtocol
 }
 
 // logHiddenProtocol logs why a consumer was rejected, because the client's own error gives no cause.

@@ -332,11 +332,3 @@ func (p *Proxy) removeConn(c *conn) {
 	default:
 	}
 }
-
-// signal wakes the goroutine that receives from wake, which has capacity 1. It never blocks.
-func signal(wake chan<- struct{}) {
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
-}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 var (
@@ -18,203 +17,206 @@ var (
 	errUpstreamClosed = errors.New("the upstream closed the connection")
 )
 
-// relayRequest sends a request upstream.
+// relayRequest reads the rest of a request and sends it upstream. The caller has reserved its slot.
 func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
-	s := slot{
-		kind: slotRelayed, apiKey: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID,
-		rewrite: r.action == rewrite,
-	}
-	noAck, err := c.readWait(h, total, &s)
+	wait, err := c.readBrokerWait(h, total)
 	if err != nil {
 		return err
 	}
-	have := c.in.buffered()
-	body := have[4+h.Length : min(len(have), total)]
-	if h.APIKey == keyProduce && !noAck { // readWait has read past the transactional id
+	s := slot{
+		kind:        slotRelayed,
+		apiKey:      h.APIKey,
+		version:     h.APIVersion,
+		correlation: h.CorrelationID,
+		rewrite:     r.action == rewrite,
+		maxWait:     wait.max,
+	}
+
+	// The transactional id comes before the acks, so it is buffered by now.
+	body := c.bufferedBody(h, total)
+	if h.APIKey == keyProduce && !wait.noAck {
 		s.turn = c.awaitTxnTurn(h, body)
 	}
-	if s.span = c.proxy.traceData(h, body); noAck {
+
+	s.span = c.proxy.traceData(h, body)
+	if wait.noAck {
+		s.kind = slotNoAck
 		s.span.End()
 	}
-	if total > maxRetryBytes || total >= spliceThreshold && r.pinnedToBroker && !r.txn {
-		return c.relayLarge(s, total, noAck)
+
+	isWorthSplicing := total >= spliceThreshold && !r.keepsFrame()
+	isTooLargeToKeep := total > maxRetryBytes
+	switch {
+	case isWorthSplicing || isTooLargeToKeep:
+		return c.relayLarge(s, total)
+	case r.pinnedToBroker:
+		return c.relayPinned(h, r, s, total)
 	}
-	if !r.pinnedToBroker {
-		frame, err := c.in.readWhole(total)
-		if err != nil {
-			return err
-		}
-		return c.sendToAny(h, r, s, frame)
+
+	frame, err := c.in.readWhole(total)
+	if err != nil {
+		return err
 	}
+	return c.sendToAny(h, r, s, frame)
+}
+
+// relayPinned sends a request that only the listener's broker can serve, straight from the read buffer.
+func (c *conn) relayPinned(h wire.RequestHeader, r *route, s slot, total int) error {
 	if err := c.in.fill(total); err != nil {
 		return err
 	}
+	frame := c.in.buffered()[:total]
+
+	// The writer needs the request for respondNotCoordinator, by when the buffer has been reused.
 	if r.txn {
-		s.txn, s.request, s.retainedBytes = true, bytes.Clone(c.in.buffered()[:total]), total
+		s.txn = true
+		s.request = bytes.Clone(frame)
+		s.retainedBytes = total
 		if h.APIKey == keyEndTxn && c.librdkafka.Load() {
 			c.observeEndTxn(&s)
 		}
 	}
+
 	if !startsWithTimeout(h.APIKey) {
-		s.maxWait = adminTimeout(h, c.in.buffered()[4:total])
+		s.maxWait = adminTimeout(h, frame[4:])
 	}
 	if h.APIKey == keySaslHandshake {
 		if err := c.startLogin(); err != nil {
 			return err
 		}
 	}
-	err = c.sendToPrimary(s, c.in.buffered()[:total], noAck)
+
+	err := c.sendToPrimary(s, frame)
 	c.in.take(total)
 	return err
 }
 
-func millis(n int32) time.Duration { return time.Duration(max(n, 0)) * time.Millisecond }
-
-// adminTimeout returns the timeout field of an admin request, or 0 if it has none.
-func adminTimeout(h wire.RequestHeader, frame []byte) time.Duration {
-	if _, ok := kmsg.RequestForKey(h.APIKey).(kmsg.TimeoutRequest); !ok {
-		return 0
-	}
-	req, err := wire.DecodeRequest(h, frame)
-	if err != nil {
-		return 0 // the broker will reject it
-	}
-	return millis(req.(kmsg.TimeoutRequest).Timeout())
-}
-
-// startsWithTimeout reports whether requests with this key carry their timeout near the start of the body.
-func startsWithTimeout(key int16) bool {
-	return key == keyProduce || key == keyFetch || key == keyShareFetch
-}
-
-// readWait sets s.maxWait from the start of a request, and reports whether it is a Produce with acks=0.
-func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (noAck bool, err error) {
-	if !startsWithTimeout(h.APIKey) {
-		return false, nil
-	}
-	for need := min(total, 4+h.Length+8); ; need = min(total, 2*len(c.in.buffered())) {
-		if err := c.in.fill(need); err != nil {
-			return false, err
-		}
-		have := c.in.buffered()
-		whole := len(have) >= total
-		body := have[4+h.Length : min(len(have), total)]
-		if h.APIKey == keyFetch {
-			wait, _ := wire.FetchWait(h.APIVersion, body) // let the broker reject a truncated request
-			s.maxWait = millis(wait)
-			return false, nil
-		}
-		acks, timeout, missing := int16(-1), int32(0), "acks"
-		if h.APIKey == keyShareFetch {
-			missing = "max wait"
-			timeout, err = wire.ShareFetchWait(h.APIVersion, body)
-		} else {
-			acks, timeout, err = wire.ProduceAcks(h.APIVersion, body)
-		}
-		switch {
-		case err == nil:
-			if acks == -1 { // the broker waits for the other replicas, or for records
-				s.maxWait = millis(timeout)
-			}
-			return acks == 0, nil
-		case !errors.Is(err, wire.ErrShort) || whole || len(have) > maxHeader:
-			return false, protocolErrorf(tracing.ProtocolErrorRequest, "cannot read %s from %s request: %v",
-				missing, kmsg.NameForKey(h.APIKey), err)
-		}
-	}
+// bufferedBody returns as much of the current request's body as has been read.
+func (c *conn) bufferedBody(h wire.RequestHeader, total int) []byte {
+	buffered := c.in.buffered()
+	return buffered[4+h.Length : min(len(buffered), total)]
 }
 
 // sendToPrimary sends a small frame to the listener's broker.
-func (c *conn) sendToPrimary(s slot, frame []byte, noAck bool) (err error) {
-	if s.upstream, err = c.primaryUpstream(); err != nil {
+func (c *conn) sendToPrimary(s slot, frame []byte) error {
+	up, err := c.primaryUpstream()
+	if err != nil {
 		return err
 	}
-	c.trackRequest(s.upstream, s.apiKey)
-	return c.send(s, frame, noAck)
+
+	c.trackRequest(up, s.apiKey)
+	if s.kind == slotNoAck {
+		return c.sendNoAck(up, frame)
+	}
+	c.send(up, s, frame)
+	return nil
 }
 
 // sendToAny sends a request that any broker can serve, preferring a healthy broker.
-func (c *conn) sendToAny(h wire.RequestHeader, r *route, s slot, frame []byte) (err error) {
-	s.kind, s.rewrite, s.retainedBytes = slotRelayed, r.action == rewrite, max(s.retainedBytes, len(frame))
+func (c *conn) sendToAny(h wire.RequestHeader, r *route, s slot, frame []byte) error {
+	s.kind = slotRelayed
+	s.rewrite = r.action == rewrite
+	s.retainedBytes = max(s.retainedBytes, len(frame))
 	s.maxWait = adminTimeout(h, frame[4:])
-	if h.APIKey == keyMetadata && h.APIVersion == firstMetadataByID && c.proxy.table.versionInfo(anyNode).noLookupByID {
-		if frame, err = c.downgradeMetadata(h, frame); err != nil {
+
+	mayAskByID := h.APIKey == keyMetadata && h.APIVersion == firstMetadataByID
+	if mayAskByID && c.proxy.table.versionInfo(anyNode).noLookupByID {
+		downgraded, err := c.downgradeMetadata(h, frame)
+		if err != nil {
 			s.span.End()
 			return err
 		}
+		frame = downgraded
 	}
-	if !c.saslPassthrough { // a client with its own login is not authenticated on other brokers
-		s.idempotent, s.request = r.idempotent, frame
+
+	// A client with its own login is not authenticated on other brokers, so its requests are never retried.
+	if !c.saslPassthrough {
+		s.idempotent = r.idempotent
+		s.request = frame
 	}
-	if s.upstream, err = c.anyUpstream(); err != nil {
+
+	up, err := c.anyUpstream()
+	if err != nil {
 		return err
 	}
-	return c.send(s, frame, false)
+	c.send(up, s, frame)
+	return nil
 }
 
-func (c *conn) send(s slot, frame []byte, noAck bool) error {
-	if noAck {
-		return c.sendNoAck(s.upstream, frame)
-	}
-	s.noAckSentBefore = s.upstream.noAckSent.Load()
-	s.upstream.outstanding.Add(1)
+// send pushes a slot and writes its request to up. A failure is left to the writer, which may retry the request.
+func (c *conn) send(up *upstreamConn, s slot, frame []byte) {
+	// The slot comes first. A writer that is watching up would take a response without a slot for unsolicited data.
+	s.upstream = up
+	up.requestStarted(&s)
 	c.proxy.metrics.Add(tracing.RequestsInFlight, 1)
 	c.inflight.push(s)
-	err := s.upstream.send(frame, c.ctx.Done())
+
+	err := up.send(frame, c.ctx.Done())
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(len(frame)))
-	if err != nil {
-		s.upstream.broken.Store(true)
-	}
-	if err != nil || s.idempotent { // the writer must wake to apply the right timeout
+
+	switch {
+	case err != nil:
+		up.markBroken()
 		c.inflight.notifyWriter()
-	} else {
-		c.inflight.notifySent(s.upstream)
+	case s.idempotent:
+		// Even a writer that is already reading from up must wake, to apply the shorter timeout.
+		c.inflight.notifyWriter()
+	default:
+		c.inflight.notifySent(up)
 	}
-	return nil // the writer handles the failure, and may retry
 }
 
-// trackRequest records that l carries a Produce or a share session, which limits when it can be replaced. It is called
+// trackRequest records that up carries a Produce or a share session, which limits when it can be replaced. It is called
 // before a request is sent to the listener's broker.
-func (c *conn) trackRequest(l *upstreamConn, key int16) {
+func (c *conn) trackRequest(up *upstreamConn, key int16) {
 	switch key {
 	case keyProduce:
-		l.carriedProduce = true
+		up.carriedProduce = true
 	case keyShareFetch, keyShareAcknowledge:
-		c.shareConn.Store(l)
+		c.shareConn.Store(up)
 	}
 }
 
-// relayLarge streams a large request to the listener's broker.
-func (c *conn) relayLarge(s slot, total int, noAck bool) error {
-	l, err := c.primaryUpstream()
+// relayLarge streams a large request to the listener's broker. The frame is not kept, so a failure ends the connection.
+func (c *conn) relayLarge(s slot, total int) error {
+	up, err := c.primaryUpstream()
 	if err != nil {
 		return err
 	}
-	s.upstream = l
-	c.trackRequest(l, s.apiKey)
-	s.noAckSentBefore = l.noAckSent.Load()
+
+	c.trackRequest(up, s.apiKey)
+	noAck := s.kind == slotNoAck
 	if noAck {
-		c.trackNoAck(l, s.version)
+		c.trackNoAck(up, s.version)
 	} else {
-		l.outstanding.Add(1)
+		s.upstream = up
+		up.requestStarted(&s)
 		c.push(s)
 	}
-	if !l.awaitWritable(c.ctx.Done()) {
+
+	// The frames that were buffered during the dial must go first.
+	if !up.awaitWritable(c.ctx.Done()) {
 		return errUpstreamUnreachable
 	}
-	err = c.proxy.mover.move(l.conn, &c.in, total, &upload{conn: c, upstream: l})
+
+	err = c.proxy.mover.move(up.conn, &c.in, total, &upload{conn: c, upstream: up})
 	_ = c.client.SetReadDeadline(time.Time{})
-	l.lastUsed = time.Now()
-	switch {
-	case err == nil && noAck:
-		c.inflight.notifySent(l)
-	case err != nil:
-		l.broken.Store(true)
-		if noAck && c.ctx.Err() == nil && l.closedByUpstream() {
-			return c.diagnoseRejection(l, err, l.describeLastNoAck())
+	up.lastUsed = time.Now()
+	if err != nil {
+		up.markBroken()
+
+		// Without a slot, the writer would not explain why the broker has closed the connection.
+		if noAck && c.ctx.Err() == nil && up.closedByUpstream() {
+			return c.diagnoseRejection(up, err, up.noAcks.describeLast())
 		}
+		return err
 	}
-	return err
+
+	// The writer must start watching for the close that would report a failure.
+	if noAck {
+		c.inflight.notifySent(up)
+	}
+	return nil
 }
 
 // upload is the transfer of a large request. The client may send arbitrarily slowly, while the broker has
@@ -236,10 +238,11 @@ func (u *upload) begin() {
 func (u *upload) moved(n int, err error) error {
 	now := time.Now()
 	if errors.Is(err, os.ErrDeadlineExceeded) && now.Before(u.writeDeadline) {
-		err = nil // it was the client's read deadline
+		// It was the client's read deadline, which only ends the chunk.
+		err = nil
 	}
 	if err == nil {
-		u.upstream.lastSend.Store(now.UnixNano())
+		u.upstream.noteSent(now)
 	}
 	return err
 }

@@ -3,12 +3,25 @@ package proxy
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	responseHeaderBytes = 4 + 4    // the size and the correlation id
+	shareScanBytes      = 32 << 10 // bytes of a large ShareFetch response scanned at a time
+
+	// A broker that takes longer than retryTimeout for an idempotent request becomes a suspect, and another is tried.
+	// If no other broker is healthy, the limit is retryTimeoutAlone, or retryTimeoutDown if this one is already a
+	// suspect.
+	retryTimeout      = 1500 * time.Millisecond
+	retryTimeoutAlone = 5 * time.Second
+	retryTimeoutDown  = 500 * time.Millisecond
 )
 
 var (
@@ -19,12 +32,12 @@ var (
 
 // relay relays the upstream's response to the client.
 func (c *conn) relay(s *slot) error {
-	l := s.upstream
+	up := s.upstream
 	size, err := c.awaitResponseHeader(s)
 	if err != nil {
 		return c.handleNoResponse(s, err)
 	}
-	l.noAckConfirmed.Store(s.noAckSentBefore)
+	up.noAcks.confirmUpTo(s.noAckSentBefore)
 	if s.apiKey == keyFetch {
 		if err := c.delayFetchAfterGap(s); err != nil {
 			return err
@@ -36,73 +49,106 @@ func (c *conn) relay(s *slot) error {
 		return c.relayShareFetch(s, total)
 	case s.split != nil && s.apiKey == keyFetch && !c.proxy.wantsRecords(s):
 		return c.relayMergedFetch(s, total)
-	case s.rewrite || s.split != nil || c.proxy.wantsRecords(s) || s.apiKey == keyAddOffsetsToTxn || isLogin(s.apiKey):
-		return c.relayRewritten(s, total)
+	case c.proxy.needsWholeResponse(s):
+		return c.relayWhole(s, total)
 	}
-	return c.moveResponse(l, total)
+	return c.moveResponse(up, total)
 }
 
-// moveResponse transfers n response bytes from l to the client.
-func (c *conn) moveResponse(l *upstreamConn, n int) error {
+// needsWholeResponse reports whether the proxy changes or reads the slot's response, and so cannot stream it.
+func (p *Proxy) needsWholeResponse(s *slot) bool {
+	changesIt := s.rewrite || s.split != nil
+	readsIt := p.wantsRecords(s) || s.apiKey == keyAddOffsetsToTxn || isLogin(s.apiKey)
+	return changesIt || readsIt
+}
+
+// moveResponse transfers n response bytes from up to the client. Only small responses go through the write buffer,
+// so it is flushed before any other, to keep them in order.
+func (c *conn) moveResponse(up *upstreamConn, n int) error {
 	if n >= spliceThreshold {
 		if err := c.flush(); err != nil {
 			return err
 		}
-		return c.proxy.mover.move(c.client, &l.in, n, download{c, l})
+		return c.proxy.mover.move(c.client, &up.in, n, download{c, up})
 	}
-	err := c.fillResponse(l, n, c.proxy.config.UpstreamTimeout)
+	err := c.fillResponse(up, n, c.proxy.config.UpstreamTimeout)
 	if err != nil {
 		return err
 	}
-	frame := l.in.buffered()[:n]
+	frame := up.in.buffered()[:n]
 	if n < directWriteBytes {
 		c.out = append(c.out, frame...)
 	} else if err = c.flush(); err == nil {
 		_, err = c.client.Write(frame)
 	}
-	l.in.take(n)
+	up.in.take(n)
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(n))
 	return err
 }
 
-// relayShareFetch streams a large ShareFetch response, and blanks out the leader addresses at its end.
+// relayShareFetch streams a large ShareFetch response, and blanks out the leader addresses at its end, with which the
+// client would bypass the proxy.
 func (c *conn) relayShareFetch(s *slot, total int) error {
-	l := s.upstream
-	const size = 4
-	if err := c.moveResponse(l, size); err != nil {
+	up := s.upstream
+	const sizePrefix = 4
+	if err := c.moveResponse(up, sizePrefix); err != nil {
 		return err
 	}
+
 	scanner := wire.NewShareFetchScanner(s.version)
-	for left, window := total-size, shareScanBytes; ; {
-		if err := c.fillResponse(l, min(left, window), c.proxy.config.UpstreamTimeout); err != nil {
+	left := total - sizePrefix
+	for {
+		n, err := c.scanShareFetch(s, scanner, left)
+		if err != nil {
 			return err
 		}
-		ahead := l.in.buffered()
+		if n == 0 {
+			break
+		}
+
+		if err := c.moveResponse(up, n); err != nil {
+			return err
+		}
+		left -= n
+	}
+
+	if err := c.fillResponse(up, left, c.proxy.config.UpstreamTimeout); err != nil {
+		return err
+	}
+	if err := wire.HideLeaders(up.in.buffered()[:left]); err != nil {
+		return badShareFetchError(s, err)
+	}
+	return c.moveResponse(up, left)
+}
+
+// scanShareFetch returns how many of the bytes left in a ShareFetch response can be relayed unchanged next. It returns
+// 0 once only the end with the leader addresses is left.
+func (c *conn) scanShareFetch(s *slot, scanner *wire.ShareFetchScanner, left int) (int, error) {
+	window := shareScanBytes
+	for {
+		if err := c.fillResponse(s.upstream, min(left, window), c.proxy.config.UpstreamTimeout); err != nil {
+			return 0, err
+		}
+		ahead := s.upstream.in.buffered()
 		ahead = ahead[:min(left, len(ahead))]
-		pass, err := scanner.Next(ahead)
+
+		n, err := scanner.Next(ahead)
 		switch {
 		case errors.Is(err, wire.ErrShort) && len(ahead) < left:
 			window = 2 * len(ahead)
-			continue
-		case err == nil && pass == 0:
-			if err = c.fillResponse(l, left, c.proxy.config.UpstreamTimeout); err != nil {
-				return err
-			}
-			if err = wire.HideLeaders(l.in.buffered()[:left]); err == nil {
-				return c.moveResponse(l, left)
-			}
-		case pass > left:
-			err = wire.ErrShort
+		case err != nil:
+			return 0, badShareFetchError(s, err)
+		case n > left:
+			// The records claim to extend into the next response.
+			return 0, badShareFetchError(s, wire.ErrShort)
+		default:
+			return n, nil
 		}
-		if err != nil {
-			return protocolErrorf(tracing.ProtocolErrorUpstream, "cannot relay upstream response: %s version %d: %v",
-				kmsg.NameForKey(s.apiKey), s.version, err)
-		}
-		if err := c.moveResponse(l, pass); err != nil {
-			return err
-		}
-		left, window = left-pass, shareScanBytes
 	}
+}
+
+func badShareFetchError(s *slot, cause error) error {
+	return badResponseError(fmt.Errorf("%s version %d: %w", kmsg.NameForKey(s.apiKey), s.version, cause))
 }
 
 // download is the transfer of a large response. The client may read arbitrarily slowly.
@@ -111,65 +157,81 @@ type download struct {
 	upstream *upstreamConn
 }
 
-func (r download) begin() { r.upstream.setReadTimeout(r.conn.proxy.config.UpstreamTimeout) }
+func (d download) begin() { d.upstream.setReadTimeout(d.conn.proxy.config.UpstreamTimeout) }
 
-func (r download) moved(n int, err error) error {
+func (d download) moved(n int, err error) error {
 	if n > 0 && errors.Is(err, os.ErrDeadlineExceeded) {
-		return nil // the deadline passed because of a slow client, not the broker
+		// The broker has sent something, so the deadline passed because of a slow client.
+		return nil
 	}
 	return err
 }
 
 // awaitResponseHeader waits until the size and correlation id of the slot's response are buffered, without consuming
-// them.
+// them. It discards the stray responses that come first.
 func (c *conn) awaitResponseHeader(s *slot) (size int, err error) {
-	l := s.upstream
+	up := s.upstream
 	timeout := c.proxy.config.UpstreamTimeout + s.maxWait
 	if s.idempotent {
-		timeout = c.idempotentTimeout(l)
+		timeout = c.idempotentTimeout(up)
 	}
-	begin := time.Now()
-	for !l.dialDone() {
-		var until time.Time
-		if s.idempotent {
-			if until = begin.Add(timeout); !time.Now().Before(until) {
-				return 0, errStalled
-			}
-		}
-		if err := c.waitForWork(s, l.ready, until); err != nil {
-			return 0, err
-		}
+	if err := c.awaitDial(s, timeout); err != nil {
+		return 0, err
 	}
-	if !l.dialSucceeded.Load() {
-		return 0, l.err
-	}
-	l.in.beforeRead = c.flush
+
+	// Earlier responses must not sit in the write buffer while this one takes its time.
+	up.in.beforeRead = c.flush
+
 	for {
-		if err := c.fillResponse(l, 8, timeout); err != nil {
+		if err := c.fillResponse(up, responseHeaderBytes, timeout); err != nil {
 			return 0, err
 		}
-		head := l.in.buffered()
-		size = int(int32(binary.BigEndian.Uint32(head)))
-		switch got := int32(binary.BigEndian.Uint32(head[4:])); {
+		header := up.in.buffered()
+		size = int(int32(binary.BigEndian.Uint32(header)))
+		correlation := int32(binary.BigEndian.Uint32(header[4:]))
+
+		// Late responses come first whatever their correlation id, which a client is free to use again.
+		isForSlot := correlation == s.correlation && !up.late.areExpected()
+		switch {
 		case size < 4:
 			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "upstream %s response has invalid size %d",
 				kmsg.NameForKey(s.apiKey), size)
-		case got == s.correlation && l.responsesToDiscard == 0:
+		case isForSlot:
 			return size, nil
-		case !l.mayGetStrayResponse():
-			l.broken.Store(true)
+		case !up.mayGetStrayResponse():
+			up.markBroken()
 			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "%v: correlation id %d instead of %d",
-				errCorrelation, got, s.correlation)
+				errCorrelation, correlation, s.correlation)
 		}
-		if err := c.discardResponse(l, timeout); err != nil {
+
+		if err := c.discardResponse(up, timeout); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// idempotentTimeout returns how long to wait for l's broker before trying another.
-func (c *conn) idempotentTimeout(l *upstreamConn) time.Duration {
-	addr := l.address()
+// awaitDial waits until the slot's upstream connection has been dialed, and returns the error of that. Only an
+// idempotent request gives up after timeout, because the request is still sent if the dial succeeds later.
+func (c *conn) awaitDial(s *slot, timeout time.Duration) error {
+	var until time.Time
+	if s.idempotent {
+		until = time.Now().Add(timeout)
+	}
+
+	for !s.upstream.dialDone() {
+		if s.idempotent && !time.Now().Before(until) {
+			return errStalled
+		}
+		if err := c.waitForWork(s, s.upstream.ready, until); err != nil {
+			return err
+		}
+	}
+	return s.upstream.err
+}
+
+// idempotentTimeout returns how long to wait for up's broker before trying another.
+func (c *conn) idempotentTimeout(up *upstreamConn) time.Duration {
+	addr := up.address()
 	for _, other := range c.proxy.table.fallbackAddrs(addr, 0) {
 		if !c.proxy.health.suspected(other) {
 			return retryTimeout
@@ -183,57 +245,54 @@ func (c *conn) idempotentTimeout(l *upstreamConn) time.Duration {
 
 // fillResponse waits until n response bytes are buffered. The timeout restarts on any progress in receiving the
 // response or sending the request.
-func (c *conn) fillResponse(l *upstreamConn, n int, timeout time.Duration) error {
-	if len(l.in.buffered()) >= n {
+func (c *conn) fillResponse(up *upstreamConn, n int, timeout time.Duration) error {
+	received := len(up.in.buffered())
+	if received >= n {
 		return nil
 	}
-	since := time.Now()
-	if l.outstanding.Load() == 1 {
-		since = time.Unix(0, l.lastSend.Load())
+
+	// A request on its own has had the broker's attention since it was sent. One of several may have waited its turn.
+	progressAt := time.Now()
+	if up.outstanding.Load() == 1 {
+		progressAt = up.lastSentAt()
 	}
-	l.setReadTimeout(timeout)
-	for have := len(l.in.buffered()); ; {
-		err := l.in.fill(n)
+
+	// Progress is only looked for when the deadline has passed, so that most responses cost a single deadline.
+	up.setReadTimeout(timeout)
+	for {
+		err := up.in.fill(n)
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
-		if now := len(l.in.buffered()); now > have {
-			have, since = now, time.Now()
+
+		if buffered := len(up.in.buffered()); buffered > received {
+			received = buffered
+			progressAt = time.Now()
 		}
-		if sent := time.Unix(0, l.lastSend.Load()); sent.After(since) {
-			since = sent
+		if sentAt := up.lastSentAt(); sentAt.After(progressAt) {
+			progressAt = sentAt
 		}
-		left := time.Until(since.Add(timeout))
+
+		left := time.Until(progressAt.Add(timeout))
 		if left <= 0 {
 			return errStalled
 		}
-		l.setReadTimeout(left)
+		up.setReadTimeout(left)
 	}
 }
 
-// relayRewritten buffers a whole response, rewrites its broker addresses and relays it. Fetch responses take this path
+// relayWhole buffers a whole response, rewrites its broker addresses and relays it. Fetch responses take this path
 // only with --trace-record-links.
-func (c *conn) relayRewritten(s *slot, total int) error {
-	l := s.upstream
+func (c *conn) relayWhole(s *slot, total int) error {
+	up := s.upstream
 	if total-4 > int(c.proxy.config.MaxFrame) {
 		return protocolErrorf(tracing.ProtocolErrorUpstream,
 			"upstream %s response of %d bytes exceeds --max-frame (%d)",
 			kmsg.NameForKey(s.apiKey), total-4, c.proxy.config.MaxFrame)
 	}
-	l.setReadTimeout(c.proxy.config.UpstreamTimeout)
-	var frame []byte
-	var err error
-	if total <= largeBuffer {
-		err = c.fillResponse(l, total, c.proxy.config.UpstreamTimeout)
-		if err == nil {
-			frame = l.in.buffered()[:total]
-			l.in.take(total)
-		}
-	} else {
-		frame, err = l.in.readWhole(total)
-	}
+	frame, err := c.readWholeResponse(up, total)
 	if err != nil {
-		l.broken.Store(true)
+		up.markBroken()
 		return c.handleNoResponse(s, err)
 	}
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(total))
@@ -248,15 +307,31 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 	}
 	rewritten, err := c.proxy.rewrite(s, frame[4:])
 	if errors.Is(err, errNoBrokers) {
-		if s.request == nil { // the client is logged in on this broker only
+		// A client with its own login cannot use another broker.
+		if s.request == nil {
 			return c.failAfterDelay(err)
 		}
-		return c.retryElsewhere(s, l.addr, err)
+		return c.retryElsewhere(s, up.addr, err)
 	}
 	if err != nil {
 		return badResponseError(err)
 	}
 	return c.deliver(s, rewritten)
+}
+
+// readWholeResponse consumes a response and returns its frame, which is valid until the next read from up.
+func (c *conn) readWholeResponse(up *upstreamConn, total int) ([]byte, error) {
+	up.setReadTimeout(c.proxy.config.UpstreamTimeout)
+	if total > largeBuffer {
+		return up.in.readWhole(total)
+	}
+
+	if err := c.fillResponse(up, total, c.proxy.config.UpstreamTimeout); err != nil {
+		return nil, err
+	}
+	frame := up.in.buffered()[:total]
+	up.in.take(total)
+	return frame, nil
 }
 
 // rewrite replaces the broker addresses in a response with listener addresses, opening listeners for new brokers first.
@@ -270,7 +345,8 @@ func (p *Proxy) rewrite(s *slot, frame []byte) ([]byte, error) {
 			return nil, err
 		}
 		if len(endpoints) == 0 {
-			return nil, errNoBrokers // librdkafka never recovers from such a response (librdkafka#5301)
+			// librdkafka never recovers from such a response (librdkafka#5301).
+			return nil, errNoBrokers
 		}
 		p.table.learnBrokers(endpoints, true)
 	}

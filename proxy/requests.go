@@ -18,6 +18,7 @@ import (
 const (
 	hangupPollInterval = time.Second     // how often a blocked reader checks for a disconnect
 	closeGrace         = 2 * time.Second // time for outstanding responses after a half-close or protocol error
+	minHeader          = 8               // bytes of the API key, version and correlation id
 	maxHeader          = 1 << 17         // size limit of a request header; a client id has up to 32 KiB
 	maxInspectBytes    = 1 << 17         // largest upstream request that is decoded for routing
 	maxRetryBytes      = 1 << 20         // largest request that is kept for a retry on another broker
@@ -28,17 +29,25 @@ const (
 func (c *conn) readRequests() {
 	defer c.onExit("readRequests")
 	defer c.in.free()
-	err := c.read()
+
+	var err error
+	for err == nil {
+		err = c.readRequest()
+	}
+
 	c.logProtocolError(err)
 	c.session.drop()
 	c.proxy.clients.closed(&c.registration, c.session.client.Session, c.endedByClient(err), time.Now())
 	if errors.Is(err, errUpstreamUnreachable) {
 		c.pause(c.listener.failureDelay())
 	}
+
+	// The writer closes the connection once it is done, which cuts these pauses short. The second one leaves it time
+	// for deliverUnconfirmed.
 	c.inflight.end()
 	c.pause(closeGrace)
-	if l := c.noAckConn.Load(); l != nil && l.hasUnconfirmedNoAck() && !l.failed() {
-		c.pause(c.proxy.config.UpstreamTimeout) // for deliverUnconfirmed
+	if up := c.noAckConn.Load(); up != nil && up.noAcks.hasUnconfirmed() && !up.failed() {
+		c.pause(c.proxy.config.UpstreamTimeout)
 	}
 	c.close()
 }
@@ -50,48 +59,30 @@ func (c *conn) logProtocolError(err error) bool {
 		return false
 	}
 	c.proxy.metrics.ProtocolError(protoErr.kind)
-	host := c.client.RemoteAddr().String()
-	if h, _, err := net.SplitHostPort(host); err == nil {
-		host = h
-	}
+	host := remoteHost(c.client)
 	c.proxy.warnings.WarnLimited(fmt.Sprint(protoErr.kind, host), maxErrorLogLines,
 		"closing client connection after a protocol error",
 		"client", host, "listener", c.client.LocalAddr(), "err", protoErr.text)
 	return true
 }
 
-func (c *conn) read() error {
-	for {
-		if err := c.readRequest(); err != nil {
-			return err
-		}
-	}
-}
-
-// readRequest reads as much of the next request as routing needs, and dispatches it.
+// readRequest reads as much of the next request as routing needs, and sends it on its way. In all that it calls, total
+// is the length of the frame including its 4-byte size prefix.
 func (c *conn) readRequest() error {
-	if err := c.in.fill(4); err != nil {
-		return c.truncatedError(err)
+	total, err := c.readFrameLength()
+	if err != nil {
+		return err
 	}
-	size := int32(binary.BigEndian.Uint32(c.in.buffered()))
-	if size < 8 || size > c.proxy.config.MaxFrame {
-		return c.badSizeError(size)
-	}
-	total := 4 + int(size)
 	h, err := c.readHeader(total)
 	if err != nil {
 		return err
 	}
+
 	if err := c.requireLogin(h, total); err != nil {
 		return err
 	}
-	if !c.registration.registered {
-		sender := c.clientOf(h)
-		c.proxy.clients.opened(&c.registration, clientKey{sender.ID, sender.Host}, time.Now())
-	}
-	if c.unusedBy.Load() != nil && h.APIKey != keyApiVersions && !isLogin(h.APIKey) {
-		c.unusedBy.Store(nil)
-	}
+	c.noteRequest(h)
+
 	r := routeByHeader(h)
 	if r.dropIfGone && hungUp(c.client) {
 		// The request may have sat in the socket while this process was frozen. The client has retried it since, and
@@ -99,30 +90,78 @@ func (c *conn) readRequest() error {
 		return net.ErrClosed
 	}
 	c.proxy.metrics.Request(h.APIKey)
+
+	// Requests that are not for the upstream are read whole anyway, and dispatch inspects them.
 	if r.inspect != nil && r.toUpstream() {
-		if r, err = c.inspect(h, r, total); err != nil {
+		r, err = c.inspect(h, r, total)
+		if err != nil {
 			return err
 		}
 	}
-	if r.toUpstream() && c.proxy.mayInvolveOffsetsTopic(h, total) {
-		if handled, err := c.split(h, r, total); handled || err != nil {
-			return err
-		}
-	}
+
 	if r.toUpstream() {
-		kept := 0
-		if total <= maxRetryBytes && (!r.pinnedToBroker || r.txn) {
-			kept = total
-		}
-		if !c.reserve(kept) {
-			return net.ErrClosed
-		}
-		if err := c.relayRequest(h, r, total); err != nil || !isLogin(h.APIKey) {
+		return c.readForUpstream(h, r, total)
+	}
+	return c.readForSidecars(h, r, total)
+}
+
+// readFrameLength returns the length of the next frame including its size prefix, without consuming anything.
+func (c *conn) readFrameLength() (total int, err error) {
+	if err := c.in.fill(4); err != nil {
+		return 0, c.truncatedError(err)
+	}
+
+	size := int32(binary.BigEndian.Uint32(c.in.buffered()))
+	if size < minHeader || size > c.proxy.config.MaxFrame {
+		return 0, c.badSizeError(size)
+	}
+	return 4 + int(size), nil
+}
+
+// noteRequest registers the connection on its first request, and records when it starts to do real work.
+func (c *conn) noteRequest(h wire.RequestHeader) {
+	if !c.registration.registered {
+		sender := c.clientOf(h)
+		c.proxy.clients.opened(&c.registration, clientKey{sender.ID, sender.Host}, time.Now())
+	}
+
+	// From now on, expectOffsetCommit must not close this connection as an unused one.
+	if c.unusedBy.Load() != nil && h.APIKey != keyApiVersions && !isLogin(h.APIKey) {
+		c.unusedBy.Store(nil)
+	}
+}
+
+// readForUpstream waits for a free slot, and relays a request to a broker, except for any part that concerns the local
+// offsets topic.
+func (c *conn) readForUpstream(h wire.RequestHeader, r *route, total int) error {
+	if c.proxy.mayInvolveOffsetsTopic(h, total) {
+		handled, err := c.split(h, r, total)
+		if handled || err != nil {
 			return err
 		}
+	}
+
+	// If the broker is down, the frame is needed again: to try another, or to build a NOT_COORDINATOR response.
+	retainedBytes := 0
+	if r.keepsFrame() && total <= maxRetryBytes {
+		retainedBytes = total
+	}
+	if !c.reserve(retainedBytes) {
+		return net.ErrClosed
+	}
+
+	if err := c.relayRequest(h, r, total); err != nil {
+		return err
+	}
+	if isLogin(h.APIKey) {
 		return c.awaitLogin()
 	}
-	if size > c.proxy.config.MaxGroupFrame {
+	return nil
+}
+
+// readForSidecars waits for a free slot, and then reads and dispatches a request for the proxy or the coordinator.
+func (c *conn) readForSidecars(h wire.RequestHeader, r *route, total int) error {
+	if size := total - 4; size > int(c.proxy.config.MaxGroupFrame) {
 		return protocolErrorf(tracing.ProtocolErrorFrameSize,
 			"%s request of %d bytes exceeds the limit of %d for group requests",
 			kmsg.NameForKey(h.APIKey), size, c.proxy.config.MaxGroupFrame)
@@ -130,6 +169,7 @@ func (c *conn) readRequest() error {
 	if !c.reserve(total) {
 		return net.ErrClosed
 	}
+
 	frame, err := c.in.readWhole(total)
 	if err != nil {
 		return err
@@ -180,12 +220,12 @@ func (c *conn) awaitWriter(ready func() bool) bool {
 	defer ticker.Stop()
 	var hungUpAt time.Time
 	for !ready() {
-		c.inflight.readerWaiting.Store(true)
+		c.inflight.reader.prepare()
 		if ready() {
 			break
 		}
 		select {
-		case <-c.inflight.wakeReader:
+		case <-c.inflight.reader.wake:
 		case <-c.ctx.Done():
 			return false
 		case now := <-ticker.C:
@@ -201,15 +241,18 @@ func (c *conn) awaitWriter(ready func() bool) bool {
 	return true
 }
 
+// badSizeError explains an impossible size prefix. Usually the client is not speaking the Kafka protocol at all.
 func (c *conn) badSizeError(size int32) error {
 	first := c.in.buffered()[:4]
 	switch name := wire.Sniff(first); {
 	case name != "" && first[0] < ' ':
+		// A TLS record starts with a control character, and HTTP with a letter.
 		return protocolErrorf(tracing.ProtocolErrorTLS,
 			"received %s on a plaintext port: set security.protocol to PLAINTEXT", name)
 	case name != "":
-		return protocolErrorf(tracing.ProtocolErrorHTTP, "received %s on a Kafka port: health checks and metrics are at --http", name)
-	case size >= 0 && size < 8:
+		return protocolErrorf(tracing.ProtocolErrorHTTP,
+			"received %s on a Kafka port: health checks and metrics are at --http", name)
+	case size >= 0 && size < minHeader:
 		return protocolErrorf(tracing.ProtocolErrorHeader, "request of %d bytes is too short for a header", size)
 	}
 	return protocolErrorf(tracing.ProtocolErrorFrameSize, "request size %d is invalid or exceeds --max-frame (%d)",
@@ -228,13 +271,15 @@ func (c *conn) truncatedError(err error) error {
 
 // readHeader parses the request header, reading no more of the frame than necessary.
 func (c *conn) readHeader(total int) (wire.RequestHeader, error) {
-	for need := 12; ; need = min(total, len(c.in.buffered())+1) {
+	need := 4 + minHeader
+	for {
 		if err := c.in.fill(need); err != nil {
 			return wire.RequestHeader{}, c.truncatedError(err)
 		}
 		have := c.in.buffered()
 		key, version := int16(binary.BigEndian.Uint16(have[4:])), int16(binary.BigEndian.Uint16(have[6:]))
-		if !isVersionAccepted(key, version) { // the rest of the header may differ in an unknown version
+		// The version is checked first, because the rest of the header may differ in an unknown one.
+		if !isVersionAccepted(key, version) {
 			return wire.RequestHeader{}, protocolErrorf(tracing.ProtocolErrorRequest, "%s version %d is not supported",
 				kmsg.NameForKey(key), version)
 		}
@@ -248,9 +293,11 @@ func (c *conn) readHeader(total int) (wire.RequestHeader, error) {
 		case whole || len(have) > maxHeader:
 			return h, protocolErrorf(tracing.ProtocolErrorHeader, "truncated request header (api key %d)", h.APIKey)
 		}
+		need = len(have) + 1
 	}
 }
 
+// push queues a slot that has been reserved, and wakes the writer.
 func (c *conn) push(s slot) {
 	c.proxy.metrics.Add(tracing.RequestsInFlight, 1)
 	c.inflight.push(s)

@@ -19,63 +19,67 @@ const (
 	maxIdleBuffer    = 64 << 10 // largest write buffer that a connection keeps for reuse
 	directWriteBytes = 4 << 10  // responses of this size or more bypass the write buffer
 
-	shareScanBytes = 32 << 10 // bytes of a large ShareFetch response scanned at a time
-
-	// A broker that takes longer than retryTimeout for an idempotent request becomes a suspect, and another is tried.
-	// If no other broker is healthy, the limit is retryTimeoutAlone, or retryTimeoutDown if this one is already a
-	// suspect.
-	retryTimeout      = 1500 * time.Millisecond
-	retryTimeoutAlone = 5 * time.Second
-	retryTimeoutDown  = 500 * time.Millisecond
 )
 
 // writeResponses is the writer goroutine. It responds to the slots in order until the connection closes.
 func (c *conn) writeResponses() {
 	defer c.onExit("writeResponses")
 	defer c.close()
-	err := c.write()
-	if flushErr := c.flush(); err == nil {
-		err = flushErr
-	}
+	// The responses before a failed one still reach the client.
+	writeErr := c.write()
+	flushErr := c.flush()
+	err := cmp.Or(writeErr, flushErr)
 	if err == nil {
 		c.deliverUnconfirmed()
+		return
 	}
-	if !c.logProtocolError(err) && err != nil && c.ctx.Err() == nil {
+
+	logged := c.logProtocolError(err)
+	if !logged && c.ctx.Err() == nil {
 		c.proxy.logger.Debug("client connection closed",
 			"client", c.client.RemoteAddr(), "node", c.listener.node, "err", err)
 	}
 }
 
+// write responds to one slot after another. It returns nil once the reader has ended and all slots are answered.
 func (c *conn) write() error {
 	for {
 		s := c.inflight.oldest()
 		if s == nil {
-			if c.inflight.ended.Load() && c.inflight.oldest() == nil {
+			if c.inflight.isFinished() {
 				return nil
 			}
-			err := c.flush()
-			if l := c.upstreamToWatch(); err == nil && l != nil {
-				err = c.watchUpstream(l)
-			} else if err == nil {
-				err = c.waitForWork(nil, nil, time.Time{})
-			}
-			if err != nil {
+			if err := c.awaitSlot(); err != nil {
 				return err
 			}
 			continue
 		}
+
 		if err := c.respond(s); err != nil {
 			return err
 		}
 		c.proxy.metrics.ObserveLatency(s.apiKey, time.Since(clockBase)-s.pushedAt)
 		c.inflight.pop()
 		c.proxy.metrics.Add(tracing.RequestsInFlight, -1)
+
+		// Ready responses share one write. Whatever is about to block flushes the rest.
 		if len(c.out) >= flushBytes {
 			if err := c.flush(); err != nil {
 				return err
 			}
 		}
 	}
+}
+
+// awaitSlot flushes, and blocks while the queue is empty. It may return spuriously.
+func (c *conn) awaitSlot() error {
+	if err := c.flush(); err != nil {
+		return err
+	}
+	if up := c.upstreamToWatch(); up != nil {
+		return c.watchUpstream(up)
+	}
+	return c.waitForWork(nil, nil, time.Time{})
 }
 
 // flush writes the buffered responses. It also runs during upstream reads, so on failure it closes the connection
@@ -101,7 +105,7 @@ func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) erro
 	if err := c.flush(); err != nil {
 		return err
 	}
-	c.inflight.writerWaiting.Store(true)
+	c.inflight.writer.prepare()
 	if c.shouldWake(s, until) {
 		return nil
 	}
@@ -115,7 +119,7 @@ func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) erro
 		expired = c.timer.C
 	}
 	select {
-	case <-c.inflight.wakeWriter:
+	case <-c.inflight.writer.wake:
 	case <-ready:
 	case <-expired:
 	case <-c.ctx.Done():
@@ -127,70 +131,70 @@ func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) erro
 // upstreamToWatch returns the upstream connection that the idle writer should read from, or nil. A connection is
 // watched if its close would signal a failed Produce with acks=0, or end a share session or a login.
 func (c *conn) upstreamToWatch() *upstreamConn {
-	l := c.noAckConn.Load()
-	if l == nil || !l.noAckMayFail() {
-		l = c.boundUpstream()
+	up := c.noAckConn.Load()
+	if up == nil || !up.noAckMayFail() {
+		up = c.boundUpstream()
 	}
-	if l == nil || !l.dialSucceeded.Load() || l.broken.Load() {
+	if up == nil || !up.dialSucceeded.Load() || up.broken.Load() {
 		return nil
 	}
-	return l
+	return up
 }
 
 // boundUpstream returns the upstream connection without which the client must be disconnected, or nil.
 func (c *conn) boundUpstream() *upstreamConn { return cmp.Or(c.shareConn.Load(), c.loginConn.Load()) }
 
-// watchUpstream blocks reading from l while no response is outstanding. A slot for any other destination interrupts it.
-func (c *conn) watchUpstream(l *upstreamConn) error {
-	timeout, bound := c.proxy.config.UpstreamTimeout, l == c.boundUpstream()
-	if !bound {
-		timeout = noAckRejectWindow
+// watchUpstream blocks reading from up while no response is outstanding. A slot for any other destination interrupts
+// it. It returns an error if the client must be disconnected.
+func (c *conn) watchUpstream(up *upstreamConn) error {
+	isBound := up == c.boundUpstream()
+	timeout := noAckRejectWindow
+	if isBound {
+		timeout = c.proxy.config.UpstreamTimeout
 	}
-	l.setReadTimeout(timeout)
-	c.inflight.watchedUpstream.Store(l)
-	var err error
-	if c.inflight.oldest() == nil && !c.inflight.ended.Load() {
-		err = l.in.fill(8)
-	}
-	l.mu.Lock() // wait for an interrupt in progress
-	c.inflight.watchedUpstream.Store(nil)
-	l.interrupted = false
-	l.mu.Unlock()
+
+	err := up.readWhileIdle(&c.inflight, timeout)
 	switch {
 	case c.ctx.Err() != nil:
 		return net.ErrClosed
 	case c.inflight.oldest() != nil:
-		return nil // a read error will recur when the slot is handled
+		// Any bytes may be this slot's response, and a read error will recur when the slot is handled.
+		return nil
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil
-	case err == nil && len(l.in.buffered()) == 0:
+	case err == nil && len(up.in.buffered()) == 0:
+		// The reader has ended, so nothing was read.
 		return nil
-	case err == nil && l.mayGetStrayResponse():
-		if err = c.discardResponse(l, c.proxy.config.UpstreamTimeout); err == nil {
+	case err == nil && up.mayGetStrayResponse():
+		err = c.discardResponse(up, c.proxy.config.UpstreamTimeout)
+		if err == nil {
 			return nil
 		}
 	}
+
 	// The broker has closed the connection or sent unsolicited data.
-	l.broken.Store(true)
-	switch {
-	case err != nil && l.noAckMayFail() && !l.isClosed():
+	up.markBroken()
+	mayHaveRejectedProduce := err != nil && up.noAckMayFail() && !up.isClosed()
+	if mayHaveRejectedProduce {
 		c.close()
-		return c.diagnoseRejection(l, errUpstreamClosed, l.describeLastNoAck())
-	case bound:
+		return c.diagnoseRejection(up, errUpstreamClosed, up.noAcks.describeLast())
+	}
+	if isBound {
 		return errUpstreamClosed
 	}
 	return nil
 }
 
-// shouldWake rechecks the wait condition after writerWaiting is set, so that no wakeup is lost.
+// shouldWake rechecks the wait condition after sleeper.prepare, so that no wakeup is lost.
 func (c *conn) shouldWake(s *slot, until time.Time) bool {
 	switch {
 	case s == nil:
-		return c.inflight.oldest() != nil || c.inflight.ended.Load() || c.upstreamToWatch() != nil
+		return c.inflight.hasWork() || c.upstreamToWatch() != nil
 	case s.kind == slotCoordinator:
 		return s.call.shouldWakeWaiter(until)
 	}
-	return false // all other events arrive on a channel
+	// All other events arrive on a channel.
+	return false
 }
 
 // respond waits for one slot's response and writes or buffers it.
@@ -198,35 +202,50 @@ func (c *conn) respond(s *slot) error {
 	switch s.kind {
 	case slotCoordinator:
 		return c.respondFromCoordinator(s)
+	case slotRelayed:
+		return c.respondFromBroker(s)
+	case slotVersions:
+		return c.respondWithVersions(s)
+	case slotTopic:
+		return c.respondLocal(s, nil)
 	case slotProbe:
 		return c.receiveProbeResponse(s)
 	case slotWithheld:
 		return c.withhold(s)
-	case slotTopic:
-		return c.respondLocal(s, nil)
-	case slotVersions:
-		for !s.upstream.dialDone() {
-			if err := c.waitForWork(s, s.upstream.ready, time.Time{}); err != nil {
-				return err
-			}
-		}
-		h, err := wire.ParseRequestHeader(s.request[4:])
-		if err != nil {
-			return err
-		}
-		response, err := apiVersions(h, s.request[4:], c.versionInfo())
-		if err != nil {
-			return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
-		}
-		s.response = response
-	case slotRelayed:
-		err := c.relay(s)
-		if err == nil { // otherwise the reader could redial, and send a Produce that overtakes this one
-			s.upstream.requestDone()
-		}
-		return err
 	}
 	c.out = wire.AppendResponse(c.out, s.correlation, s.response)
+	return nil
+}
+
+// respondFromBroker relays a broker's response. A request that fails stays outstanding. Otherwise the reader could
+// redial, and send a Produce that overtakes it.
+func (c *conn) respondFromBroker(s *slot) error {
+	if err := c.relay(s); err != nil {
+		return err
+	}
+	s.upstream.requestDone()
+	return nil
+}
+
+// respondWithVersions responds to ApiVersions once the dial has fetched the broker's versions. If the dial fails, the
+// client gets assumedVersions.
+func (c *conn) respondWithVersions(s *slot) error {
+	for !s.upstream.dialDone() {
+		if err := c.waitForWork(s, s.upstream.ready, time.Time{}); err != nil {
+			return err
+		}
+	}
+
+	h, err := wire.ParseRequestHeader(s.request[4:])
+	if err != nil {
+		return err
+	}
+	response, err := apiVersions(h, s.request[4:], c.offerVersions())
+	if err != nil {
+		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
+	}
+
+	c.out = wire.AppendResponse(c.out, s.correlation, response)
 	return nil
 }
 
@@ -234,35 +253,45 @@ func (c *conn) respond(s *slot) error {
 // translating or filtering.
 func (c *conn) respondFromCoordinator(s *slot) error {
 	began := time.Now()
-	for now := began; ; now = time.Now() {
+	result, err := c.awaitOutcome(s, began)
+	if err != nil {
+		return err
+	}
+	if err := c.delayRejectedJoin(s, result, began); err != nil {
+		return err
+	}
+
+	result, err = translateResponse(s, result)
+	needsFiltering := s.apiKey == keyListGroups && c.listener.node != anyNode
+	if needsFiltering && result.response == nil {
+		result.response, err = wire.DecodeResponse(s.apiKey, s.version, result.frame)
+	}
+	if err != nil {
+		return protocolErrorf(tracing.ProtocolErrorUpstream, "invalid response from the active sidecar: %v", err)
+	}
+
+	c.proxy.clients.noteResponse(s.call.request)
+	c.proxy.traceOutcome(s, result)
+	if result.response == nil {
+		c.bufferFrame(result.frame)
+	} else {
+		c.out = wire.AppendResponse(c.out, s.correlation, c.filterListGroups(result.response))
+	}
+	return nil
+}
+
+// awaitOutcome waits until the slot's call has a response, which may be its timeout error.
+func (c *conn) awaitOutcome(s *slot, now time.Time) (outcome, error) {
+	for {
 		result, until, err := s.call.poll(now)
-		if result.empty() {
-			if err == nil {
-				err = c.waitForWork(s, nil, until)
-			}
-			if err != nil {
-				return err
-			}
-			continue
+		if err != nil || !result.empty() {
+			return result, err
 		}
-		if err := c.delayRejectedJoin(s, result, began); err != nil {
-			return err
+
+		if err := c.waitForWork(s, nil, until); err != nil {
+			return outcome{}, err
 		}
-		result, err = translateResponse(s, result)
-		if result.response == nil && s.apiKey == keyListGroups && c.listener.node != anyNode {
-			result.response, err = wire.DecodeResponse(s.apiKey, s.version, result.frame)
-		}
-		if err != nil {
-			return protocolErrorf(tracing.ProtocolErrorUpstream, "invalid response from the active sidecar: %v", err)
-		}
-		c.proxy.clients.noteResponse(s.call.request)
-		c.proxy.traceOutcome(s, result)
-		if result.response == nil {
-			c.append(result.frame)
-		} else {
-			c.out = wire.AppendResponse(c.out, s.correlation, c.filterListGroups(result.response))
-		}
-		return nil
+		now = time.Now()
 	}
 }
 
@@ -281,7 +310,8 @@ func (c *conn) filterListGroups(response kmsg.Response) kmsg.Response {
 	return list
 }
 
-func (c *conn) append(frame []byte) {
+// bufferFrame adds a response frame to the write buffer, and gives it a size prefix.
+func (c *conn) bufferFrame(frame []byte) {
 	c.out = binary.BigEndian.AppendUint32(c.out, uint32(len(frame)))
 	c.out = append(c.out, frame...)
 }

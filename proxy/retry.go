@@ -18,45 +18,66 @@ import (
 // was never sent or is idempotent, it is retried elsewhere. Otherwise the client is usually disconnected, as it would
 // be without the proxy.
 func (c *conn) handleNoResponse(s *slot, cause error) error {
-	l := s.upstream
-	if c.ctx.Err() != nil {
-		return cause
-	}
 	var protoErr *protocolError
-	if errors.As(cause, &protoErr) {
+	if c.ctx.Err() != nil || errors.As(cause, &protoErr) {
 		return cause
 	}
-	dialDone := l.dialDone()
-	sent := dialDone && l.dialSucceeded.Load()
-	switch {
-	case sent && errors.Is(cause, errStalled):
-		l.responsesToDiscard++
-		c.proxy.suspect(l.addr, cause)
-	case !dialDone:
-		l.responsesToDiscard++ // the request is still sent once the dial succeeds
-	case sent:
-		l.broken.Store(true)
-		if err := checkReadable(s.request); err != nil { // a retry would make other brokers disconnect too
-			return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
-		}
+
+	switch up := s.upstream; {
+	case !up.dialDone():
+		// The request will still be sent if the dial succeeds.
+		up.late.add()
+		return c.handleUnsent(s, cause)
+	case !up.dialSucceeded.Load():
+		return c.handleUnsent(s, cause)
+	case errors.Is(cause, errStalled):
+		return c.handleStalled(s, cause)
 	}
-	if s.request == nil || s.txn || sent && !s.idempotent {
-		if !sent && s.txn {
-			return c.respondNotCoordinator(s, cause)
-		}
-		if !sent && s.split != nil && topic.ReadsLog(s.apiKey) {
-			c.pause(failureDelayMin)
-			return c.respondLocal(s, topic.Leaderless(s.split.upstream))
-		}
-		if !sent {
-			return c.failAfterDelay(cause)
-		}
+	return c.handleClosed(s, cause)
+}
+
+// handleUnsent handles a request whose broker could not be reached, and so has not executed it.
+func (c *conn) handleUnsent(s *slot, cause error) error {
+	switch {
+	case s.txn:
+		return c.respondNotCoordinator(s, cause)
+	case s.mayGoElsewhere():
+		return c.retryElsewhere(s, s.upstream.address(), cause)
+	case s.split != nil && topic.ReadsLog(s.apiKey):
+		// The local offsets topic stays readable. The pause keeps the client from retrying the rest in a tight loop.
+		c.pause(failureDelayMin)
+		return c.respondLocal(s, topic.Leaderless(s.split.upstream))
+	}
+	return c.failAfterDelay(cause)
+}
+
+// handleStalled handles a request that has timed out at a broker, which may still execute it and respond.
+func (c *conn) handleStalled(s *slot, cause error) error {
+	up := s.upstream
+	up.late.add()
+	c.proxy.suspect(up.addr, cause)
+
+	if !s.mayRepeatElsewhere() {
+		return cause
+	}
+	return c.retryElsewhere(s, up.address(), cause)
+}
+
+// handleClosed handles a request whose connection has broken. The broker may have executed it.
+func (c *conn) handleClosed(s *slot, cause error) error {
+	up := s.upstream
+	up.markBroken()
+
+	// Retrying a malformed request would make the other brokers disconnect too, and so become suspects.
+	if err := checkReadable(s.request); err != nil {
+		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
+	}
+	if !s.mayRepeatElsewhere() {
 		return c.diagnoseClose(s, cause)
 	}
-	if sent && !errors.Is(cause, errStalled) {
-		c.proxy.suspect(l.addr, cause)
-	}
-	return c.retryElsewhere(s, l.address(), cause)
+
+	c.proxy.suspect(up.addr, cause)
+	return c.retryElsewhere(s, up.address(), cause)
 }
 
 // checkReadable returns the reason why a broker would fail to parse a retained request, or nil. It is called after a
@@ -69,7 +90,8 @@ func checkReadable(request []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err = wire.DecodeRequest(h, request[4:]); errors.Is(err, wire.ErrShort) || errors.Is(err, wire.ErrMalformed) {
+	_, err = wire.DecodeRequest(h, request[4:])
+	if errors.Is(err, wire.ErrShort) || errors.Is(err, wire.ErrMalformed) {
 		return err
 	}
 	return nil
@@ -78,44 +100,52 @@ func checkReadable(request []byte) error {
 // diagnoseClose returns the error for a request on which the broker closed the connection. That is how Kafka rejects
 // malformed requests, and keys or versions that it does not advertise.
 func (c *conn) diagnoseClose(s *slot, cause error) error {
-	upstream := c.proxy.table.versionInfo(c.listener.node).upstream
-	removed := s.apiKey == keyProduce && s.version < 3 // Kafka 4 advertises these only for librdkafka (KAFKA-18659)
-	if errors.Is(cause, errStalled) {
-		return cause
+	advertised := c.proxy.table.versionInfo(c.listener.node).upstream
+	if advertised != nil && !supports(advertised, s.apiKey, s.version) {
+		return protocolErrorf(tracing.ProtocolErrorRequest,
+			"the upstream does not support api key %d (%s) version %d and closed the connection",
+			s.apiKey, kmsg.NameForKey(s.apiKey), s.version)
 	}
-	if upstream == nil || advertises(upstream, s.apiKey, s.version) &&
-		!(removed && !advertises(upstream, keyFetch, 3)) {
-		what := fmt.Sprintf("a %s request (api key %d, version %d)", kmsg.NameForKey(s.apiKey), s.apiKey, s.version)
-		if s.upstream.noAckConfirmed.Load() != s.noAckSentBefore {
-			what += " or, before that, " + s.upstream.describeLastNoAck()
-		}
-		if err := c.flush(); err != nil {
-			return err
-		}
-		c.close()
-		return c.diagnoseRejection(s.upstream, cause, what)
+
+	what := fmt.Sprintf("a %s request (api key %d, version %d)", kmsg.NameForKey(s.apiKey), s.apiKey, s.version)
+	if !s.upstream.noAcks.isConfirmedUpTo(s.noAckSentBefore) {
+		what += " or, before that, " + s.upstream.noAcks.describeLast()
 	}
-	return protocolErrorf(tracing.ProtocolErrorRequest,
-		"the upstream does not support api key %d (%s) version %d and closed the connection",
-		s.apiKey, kmsg.NameForKey(s.apiKey), s.version)
+
+	// The client gets its earlier responses, and does not wait for the diagnosis.
+	if err := c.flush(); err != nil {
+		return err
+	}
+	c.close()
+	return c.diagnoseRejection(s.upstream, cause, what)
 }
 
 // diagnoseRejection returns a protocol error for the request described by what, unless the broker closed the connection
 // because it is shutting down. It dials the broker to find out, which the client need not wait for. Both of the
 // connection's goroutines may call it.
-func (c *conn) diagnoseRejection(l *upstreamConn, cause error, what string) error {
-	if l.closeDiagnosed.Swap(true) || c.proxy.health.suspected(l.addr) {
+func (c *conn) diagnoseRejection(up *upstreamConn, cause error, what string) error {
+	alreadyDiagnosed := up.closeDiagnosed.Swap(true)
+	if alreadyDiagnosed || c.proxy.health.suspected(up.addr) {
 		return cause
 	}
 	ctx, cancel := context.WithTimeout(c.proxy.ctx, dialTimeout)
 	defer cancel()
-	r, err := c.proxy.connect(ctx, l.addr, true)
+	reached, err := c.proxy.connect(ctx, up.addr, sidecarLogsIn)
 	if err != nil {
 		return cause
 	}
-	_ = r.conn.Close()
+	_ = reached.conn.Close()
 	return protocolErrorf(tracing.ProtocolErrorRequest,
-		"broker %s closed the connection after %s: it rejected the request or could not parse it", l.addr, what)
+		"broker %s closed the connection after %s: it rejected the request or could not parse it", up.addr, what)
+}
+
+// supports reports whether a broker with this ApiVersions response executes a version of a request.
+func supports(broker *kmsg.ApiVersionsResponse, key, version int16) bool {
+	// Kafka 4 rejects Produce below v3, but advertises it for librdkafka (KAFKA-18659). It no longer lists Fetch v3.
+	if key == keyProduce && version < 3 && !advertises(broker, keyFetch, 3) {
+		return false
+	}
+	return advertises(broker, key, version)
 }
 
 func advertises(upstream *kmsg.ApiVersionsResponse, key, version int16) bool {
@@ -131,14 +161,6 @@ func (c *conn) failAfterDelay(cause error) error {
 	}
 	c.pause(c.listener.failureDelay())
 	return cause
-}
-
-// decodeRequest decodes the request that the slot has kept.
-func (s *slot) decodeRequest() (h wire.RequestHeader, req kmsg.Request, err error) {
-	if h, err = wire.ParseRequestHeader(s.request[4:]); err == nil {
-		req, err = wire.DecodeRequest(h, s.request[4:])
-	}
-	return h, req, err
 }
 
 // respondNotCoordinator responds with NOT_COORDINATOR if a transaction coordinator is unreachable, since another broker
@@ -168,11 +190,10 @@ func (c *conn) retryElsewhere(s *slot, avoid string, cause error) error {
 		return err
 	}
 	frame, err := c.tryHealthyBrokers(s, avoid)
-	var sent *sentError
 	switch {
 	case err == nil:
 		return c.deliver(s, frame)
-	case errors.As(err, &sent) && !s.idempotent:
+	case failedAfterSending(err) && !s.idempotent:
 		return err
 	case !errors.Is(err, errNoAddress):
 		cause = err
@@ -186,14 +207,18 @@ func (c *conn) retryElsewhere(s *slot, avoid string, cause error) error {
 // tryHealthyBrokers sends the request to each broker that is not suspected in turn, on a new connection. It returns the
 // first response or the last error, which is errNoAddress if there was no broker to try.
 func (c *conn) tryHealthyBrokers(s *slot, avoid string) ([]byte, error) {
-	addrs := c.proxy.table.fallbackAddrs(avoid, int(c.session.client.Session[0]))
-	addrs = slices.DeleteFunc(addrs, c.proxy.health.suspected) // the probes cover those
+	// Probes find out when a suspect has recovered, so no client needs to wait for one.
+	addrs := slices.DeleteFunc(c.fallbackAddrs(avoid), c.proxy.health.suspected)
 	for {
-		frame, addr, err := c.proxy.roundTrip(c.ctx, addrs, s)
-		addrs = slices.DeleteFunc(addrs, func(a string) bool { return a == addr })
-		var sent *sentError // any other error means that all of them were tried
-		if !errors.As(err, &sent) || !s.idempotent || len(addrs) == 0 || c.ctx.Err() != nil {
+		frame, tried, err := c.proxy.roundTrip(c.ctx, addrs, s)
+		if !failedAfterSending(err) {
+			// Either a broker has responded, or none could be dialed.
 			return frame, err
+		}
+
+		addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == tried })
+		if !s.idempotent || len(addrs) == 0 || c.ctx.Err() != nil {
+			return nil, err
 		}
 	}
 }
@@ -204,14 +229,20 @@ type sentError struct{ err error }
 func (e *sentError) Error() string { return e.err.Error() }
 func (e *sentError) Unwrap() error { return e.err }
 
+// failedAfterSending reports whether a broker may have executed the request that failed with err.
+func failedAfterSending(err error) bool {
+	var sent *sentError
+	return errors.As(err, &sent)
+}
+
 // roundTrip sends one request to the first of addrs that can be dialed, and returns the rewritten response without its
 // size prefix.
 func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (response []byte, addr string, err error) {
-	r, err := p.dialFirst(ctx, addrs, true)
+	reached, err := p.dialFirst(ctx, addrs, sidecarLogsIn)
 	if err != nil {
-		return nil, r.addr, err
+		return nil, reached.addr, err
 	}
-	conn, addr := r.conn, r.addr
+	conn, addr := reached.conn, reached.addr
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	defer func() { _ = conn.Close() }()
@@ -221,7 +252,8 @@ func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (respons
 	}
 	_ = conn.SetDeadline(time.Now().Add(timeout))
 	frame, err := wire.RoundTripFrame(conn, s.request, int(p.config.MaxFrame))
-	if invalid := (*wire.InvalidFrameError)(nil); errors.As(err, &invalid) {
+	var invalid *wire.InvalidFrameError
+	if errors.As(err, &invalid) {
 		err = fmt.Errorf("response is invalid or exceeds --max-frame (%d): %w", p.config.MaxFrame, err)
 	}
 	if err != nil {

@@ -315,6 +315,9 @@ func routeByHeader(h wire.RequestHeader) *route {
 // toUpstream reports whether the request is relayed to a broker.
 func (r *route) toUpstream() bool { return r.action == pass || r.action == rewrite }
 
+// keepsFrame reports whether the proxy needs a relayed request again if its broker is down.
+func (r *route) keepsFrame() bool { return !r.pinnedToBroker || r.txn }
+
 // mayInvolveOffsetsTopic reports whether an upstream request must first be checked for the local __consumer_offsets
 // (topic.go).
 func (p *Proxy) mayInvolveOffsetsTopic(h wire.RequestHeader, size int) bool {

@@ -38,61 +38,79 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	if err := c.in.fill(total); err != nil {
 		return false, err
 	}
-	t, frame := c.proxy.config.Topic, c.in.buffered()[:total]
-	if !t.MayConcern(h.APIKey, frame[4+h.Length:]) {
+	frame := c.in.buffered()[:total]
+	if !c.proxy.config.Topic.MayConcern(h.APIKey, frame[4+h.Length:]) {
 		return false, nil
 	}
-	frame = bytes.Clone(frame) // the decoded request aliases the frame
+
+	// The decoded request points into its frame, which must outlive the read buffer.
+	frame = bytes.Clone(frame)
 	req := request{RequestHeader: h, frame: frame[4:]}.decode()
 	if req == nil {
 		return false, nil
 	}
-	localPart, remote := t.Split(req)
+	localPart, upstreamPart := c.proxy.config.Topic.Split(req)
 	if localPart == nil {
 		return false, nil
 	}
+
 	access, err := c.checkOffsetsTopic(h, localPart)
-	if err != nil || access.Denied && !topic.ReadsLog(h.APIKey) {
-		// The upstream denies the request for its own topic of that name. A fetch may use an id that it does not know.
+	if err != nil {
 		return false, err
 	}
+
+	// The upstream will deny the request for its own topic of that name. Only reads of the log are denied locally,
+	// because a fetch may use a topic id that the upstream does not know.
+	if access.Denied && !topic.ReadsLog(h.APIKey) {
+		return false, nil
+	}
+
 	c.in.take(total)
+	return true, c.sendSplit(h, r, frame, &splitRequest{local: localPart, upstream: upstreamPart, access: access})
+}
+
+// sendSplit pushes the slot of a split request, and sends its upstream part if it has one.
+func (c *conn) sendSplit(h wire.RequestHeader, r *route, frame []byte, parts *splitRequest) error {
 	s := slot{
 		kind:          slotTopic,
 		apiKey:        h.APIKey,
 		version:       h.APIVersion,
 		correlation:   h.CorrelationID,
-		split:         &splitRequest{localPart, remote, access},
-		retainedBytes: splitMemoryFactor * total,
+		split:         parts,
+		retainedBytes: splitMemoryFactor * len(frame),
 	}
 	if topic.ReadsLog(s.apiKey) {
 		s.retainedBytes = max(s.retainedBytes, minLogReadCharge)
 	}
 	if !c.reserve(s.retainedBytes) {
-		return true, net.ErrClosed
+		return net.ErrClosed
 	}
-	if s.span = c.proxy.traceData(h, nil); remote == nil {
+
+	s.span = c.proxy.traceData(h, nil)
+	if parts.upstream == nil {
 		if topic.ReadsLog(s.apiKey) {
 			c.markServedLocally()
 		}
 		c.push(s)
-		return true, nil
+		return nil
 	}
-	switch remoteReq := remote.(type) {
+
+	s.kind = slotRelayed
+	switch req := parts.upstream.(type) {
 	case *kmsg.FetchRequest:
-		if !access.Denied {
-			t.BalanceFetch(c.ctx, localPart.(*kmsg.FetchRequest), remoteReq)
+		if !parts.access.Denied {
+			c.proxy.config.Topic.BalanceFetch(c.ctx, parts.local.(*kmsg.FetchRequest), req)
 		}
-		s.maxWait = millis(remoteReq.MaxWaitMillis)
+		s.maxWait = millis(req.MaxWaitMillis)
 	case kmsg.TimeoutRequest:
-		s.maxWait = millis(remoteReq.Timeout())
+		s.maxWait = millis(req.Timeout())
 	}
-	rest := remote.AppendTo(slices.Clone(frame[:4+h.Length]))
-	binary.BigEndian.PutUint32(rest, uint32(len(rest)-4))
-	if s.kind = slotRelayed; r.pinnedToBroker {
-		return true, c.sendToPrimary(s, rest, false)
+
+	upstreamFrame := replaceBody(h, frame, parts.upstream)
+	if r.pinnedToBroker {
+		return c.sendToPrimary(s, upstreamFrame)
 	}
-	return true, c.sendToAny(h, r, s, rest)
+	return c.sendToAny(h, r, s, upstreamFrame)
 }
 
 // executeLocal executes the local part of a split request. Partition leaders are chosen from nodes.
@@ -113,7 +131,8 @@ func (c *conn) executeLocal(s *slot, nodes []int32) (_ kmsg.Response, done func(
 // respondLocal executes the local part of a split request and writes the response, merged with remote if that is not
 // nil.
 func (c *conn) respondLocal(s *slot, remote kmsg.Response) error {
-	if err := c.flush(); err != nil { // the local part may block waiting for records
+	// The local part may wait for records, which must not delay the earlier responses.
+	if err := c.flush(); err != nil {
 		return err
 	}
 	if tcp, ok := socketOf(c.client); ok && s.apiKey == keyFetch && remote == nil && !c.readsOffsetsTopic {
@@ -139,16 +158,16 @@ func (c *conn) flushLocal() error {
 // relayMergedFetch relays the response to a split Fetch. The local records go first, so that the upstream's can be
 // streamed without decoding.
 func (c *conn) relayMergedFetch(s *slot, total int) error {
-	l, prefix := s.upstream, min(total, maxFetchPrefixBytes)
-	if err := c.fillResponse(l, prefix, c.proxy.config.UpstreamTimeout); err != nil {
+	up, prefix := s.upstream, min(total, maxFetchPrefixBytes)
+	if err := c.fillResponse(up, prefix, c.proxy.config.UpstreamTimeout); err != nil {
 		return err
 	}
-	replaced, err := c.beginFetch(s, l.in.buffered()[4:prefix], total-4)
+	replaced, err := c.beginFetch(s, up.in.buffered()[4:prefix], total-4)
 	if err != nil {
 		return err
 	}
-	l.in.take(4 + replaced)
-	return c.moveResponse(l, total-4-replaced)
+	up.in.take(4 + replaced)
+	return c.moveResponse(up, total-4-replaced)
 }
 
 // beginFetch writes the start of a merged Fetch response, and returns how many leading bytes of the upstream's response
@@ -176,7 +195,7 @@ func (c *conn) deliver(s *slot, frame []byte) error {
 	}
 	switch {
 	case s.split == nil:
-		c.append(frame)
+		c.bufferFrame(frame)
 		return nil
 	case s.apiKey == keyMetadata:
 		return c.deliverMetadata(s, frame)
@@ -220,7 +239,7 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 		c.proxy.table.rememberList(listed)
 		c.gotCachedList.Store(false)
 	}
-	c.append(frame)
+	c.bufferFrame(frame)
 	return nil
 }
 

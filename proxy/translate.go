@@ -28,6 +28,13 @@ func translateRequest(h wire.RequestHeader, req kmsg.Request, frame []byte) []by
 	return frame
 }
 
+// replaceBody returns a copy of a request frame with another body. Both frames have a size prefix.
+func replaceBody(h wire.RequestHeader, frame []byte, body kmsg.Request) []byte {
+	replaced := body.AppendTo(slices.Clone(frame[:4+h.Length]))
+	binary.BigEndian.PutUint32(replaced, uint32(len(replaced)-4))
+	return replaced
+}
+
 // translateResponse converts the response to a translated request to the version that the client sent.
 func translateResponse(s *slot, result outcome) (_ outcome, err error) {
 	executed := s.call.request.GetVersion()

@@ -12,240 +12,291 @@ import (
 )
 
 const (
-	dialTimeout       = 3 * time.Second        // for connect and ApiVersions, across all addresses
-	dialStagger       = 250 * time.Millisecond // delay before trying the next address in parallel
-	maxPendingBytes   = 1 << 20                // buffered during a dial; further frames wait in the client socket
-	idleCheckAfter    = time.Second            // a connection idle for longer is checked before use
-	maxVersionsBytes  = 1 << 20                // size limit of an ApiVersions response
-	noAckRejectWindow = 3 * time.Second        // a close this soon after acks=0 means rejection, not idleness
+	maxPendingBytes   = 1 << 20         // buffered during a dial; further frames wait in the client socket
+	idleCheckAfter    = time.Second     // a connection idle for longer is checked before use
+	noAckRejectWindow = 3 * time.Second // a close this soon after acks=0 means rejection, not idleness
 )
 
 // upstreamConn is a connection to a broker, dedicated to one client connection. That client's reader goroutine sends
 // the requests, and its writer goroutine reads the responses.
 type upstreamConn struct {
-	proxy         *Proxy
-	owner         *conn
-	addrs         []string      // candidates to dial
-	primary       bool          // addrs belong to the listener's broker
-	sidecarLogsIn bool          // the sidecar logs in, not the client
-	ready         chan struct{} // closed when the dial has finished
-	dialSucceeded atomic.Bool   // set before ready is closed if the dial succeeded
+	// These fields do not change.
+	proxy     *Proxy
+	owner     *conn
+	addrs     []string // candidates to dial
+	role      upstreamRole
+	loginMode loginMode
+
+	// ready is closed when the dial has finished. The other fields of this group are set before that, dialSucceeded
+	// last, and then do not change.
+	ready         chan struct{}
+	dialSucceeded atomic.Bool
+	err           error
+	addr          string // the address that was reached, or that failed
+	login         saslSession
+
 	// flushed is closed once the frames buffered during the dial have been sent or abandoned. If they were sent,
 	// writeDirect is set first, and the reader writes to conn directly from then on.
 	flushed     chan struct{}
 	writeDirect atomic.Bool
-	// broken is set when reading or writing has failed.
-	broken atomic.Bool
-	// retired is set when the reader is done with the connection. The writer closes it after the last response.
-	retired atomic.Bool
-	// err is the dial error, and addr is the address that was reached or failed. Both are set before ready is closed.
-	err  error
-	addr string
-	// loginExpiry is when the sidecar's SASL session expires, or zero for never. The connection is replaced renewBefore
-	// earlier. Both are set before up.
-	loginExpiry time.Time
-	renewBefore time.Duration
 
-	mu          sync.Mutex // guards closed and interrupted, and conn and pending until up
+	mu          sync.Mutex // guards this group; conn needs no lock once the dial has succeeded
 	conn        net.Conn
-	pending     []byte
+	pending     []byte // frames buffered during the dial
 	closed      bool
 	interrupted bool // the read deadline was set to the past
 
-	// noAckSent counts the Produce requests sent with acks=0. noAckConfirmed counts those followed by a request that
-	// got a response. A broker reports a failed acks=0 request only by closing the connection, and the client must see
-	// that.
-	noAckSent      atomic.Uint32
-	noAckConfirmed atomic.Uint32
-	noAckVersion   atomic.Int32 // API version of the latest one
+	// Shared by the reader and the writer.
+	broken         atomic.Bool  // reading or writing has failed
+	retired        atomic.Bool  // the reader is done with it, so it closes after the last response
 	closeDiagnosed atomic.Bool  // diagnoseRejection has run
 	outstanding    atomic.Int32 // requests whose response has not been relayed yet
 	lastSend       atomic.Int64 // time of the last send progress, in Unix nanoseconds
+	noAcks         noAckRequests
 
 	// Owned by the reader goroutine.
 	lastUsed       time.Time
 	carriedProduce bool
 
 	// Owned by the writer goroutine.
-	in                 frameReader
-	responsesToDiscard int // responses still to arrive that must be discarded
+	in   frameReader
+	late lateResponses
+}
+
+// upstreamRole says which of a client's two upstream connections this is.
+type upstreamRole uint8
+
+const (
+	rolePrimary  upstreamRole = iota // to the listener's broker
+	roleFallback                     // to another broker, while that one is suspected to be down
+)
+
+// saslSession is the lifetime of the sidecar's login on a connection (KIP-368).
+type saslSession struct {
+	expiry      time.Time     // zero for never
+	renewBefore time.Duration // how much earlier the connection is replaced
+}
+
+// newSASLSession returns a session that is renewed in its last tenth or its last second, but not in its first half.
+func newSASLSession(expiry time.Time) saslSession {
+	lifetime := time.Until(expiry)
+	return saslSession{expiry: expiry, renewBefore: min(max(lifetime/10, time.Second), lifetime/2)}
 }
 
 // newUpstreamConn starts dialing addrs in the background. The first address that responds is used.
-func (c *conn) newUpstreamConn(addrs []string, primary bool) *upstreamConn {
-	l := &upstreamConn{
-		proxy:         c.proxy,
-		owner:         c,
-		addrs:         addrs,
-		primary:       primary,
-		sidecarLogsIn: !c.saslPassthrough,
-		ready:         make(chan struct{}),
-		flushed:       make(chan struct{}),
-		lastUsed:      time.Now(),
+func (c *conn) newUpstreamConn(addrs []string, role upstreamRole) *upstreamConn {
+	up := &upstreamConn{
+		proxy:     c.proxy,
+		owner:     c,
+		addrs:     addrs,
+		role:      role,
+		loginMode: sidecarLogsIn,
+		ready:     make(chan struct{}),
+		flushed:   make(chan struct{}),
+		lastUsed:  time.Now(),
 	}
+	if c.saslPassthrough {
+		up.loginMode = clientLogsIn
+	}
+
 	c.proxy.running.Add(1)
-	go l.dial()
-	return l
+	go up.dial()
+	return up
 }
 
-func (l *upstreamConn) dial() {
-	c := l.owner
+// dial connects, and then sends the frames that were buffered meanwhile. It runs in its own goroutine.
+func (up *upstreamConn) dial() {
+	c := up.owner
 	defer c.proxy.running.Done()
 	defer c.inflight.notifyWriter()
-	defer close(l.flushed)
-	err := l.tryDial()
-	if l.primary && c.ctx.Err() == nil {
+	defer close(up.flushed)
+
+	// A dial that ended because the client left says nothing about the broker.
+	err := up.tryDial()
+	if up.role == rolePrimary && c.ctx.Err() == nil {
 		c.listener.recordDial(err)
 	}
-	close(l.ready)
+	close(up.ready)
 	c.inflight.notifyWriter()
+
 	switch {
 	case err == nil:
-		l.flush()
-	case l.noAckSent.Load() > 0:
+		up.flush()
+	case up.noAcks.sentCount() > 0:
+		// Requests with acks=0 have no slot, so the writer would not report that they are lost.
 		c.pause(c.listener.failureDelay())
 		c.close()
 	}
 }
 
-func (l *upstreamConn) tryDial() (err error) {
+// tryDial connects, and records the result in up. A panic counts as a failed dial.
+func (up *upstreamConn) tryDial() (err error) {
 	defer func() {
 		if recovered := recover(); recovered != nil {
 			err = fmt.Errorf("panic: %v", recovered)
-			l.proxy.logger.Error("panic while dialing the upstream", "panic", recovered, "stack", string(debug.Stack()))
+			up.proxy.logger.Error("panic while dialing the upstream", "panic", recovered, "stack", string(debug.Stack()))
 		}
-		l.err = err
-		l.dialSucceeded.Store(err == nil)
+		up.err = err
+		up.dialSucceeded.Store(err == nil)
 	}()
-	reached, err := l.proxy.dialFirst(l.owner.ctx, l.addrs, l.sidecarLogsIn)
-	l.addr, l.loginExpiry = reached.addr, reached.loginExpiry
-	left := time.Until(l.loginExpiry)
-	l.renewBefore = min(max(left/10, time.Second), left/2)
+	reached, err := up.proxy.dialFirst(up.owner.ctx, up.addrs, up.loginMode)
+	up.addr = reached.addr
+	up.login = newSASLSession(reached.loginExpiry)
 	if err != nil {
 		return err
 	}
 	conn := reached.conn
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
+	up.mu.Lock()
+	defer up.mu.Unlock()
+	if up.closed {
 		_ = conn.Close()
 		return net.ErrClosed
 	}
-	l.conn = conn
-	l.in.conn = conn
-	l.lastSend.Store(time.Now().UnixNano())
-	l.proxy.metrics.Add(tracing.UpstreamConnections, 1)
+	up.conn = conn
+	up.in.conn = conn
+	up.noteSent(time.Now())
+	up.proxy.metrics.Add(tracing.UpstreamConnections, 1)
 	return nil
 }
 
 // flush sends the frames buffered during the dial, then lets the reader write directly. Responses are read
 // concurrently, so a broker that responds before reading further cannot cause a deadlock.
-func (l *upstreamConn) flush() {
+func (up *upstreamConn) flush() {
 	for {
-		l.mu.Lock()
-		pending := l.pending
-		l.pending = nil
+		up.mu.Lock()
+		pending := up.pending
+		up.pending = nil
 		if len(pending) == 0 {
-			l.writeDirect.Store(true)
-			l.mu.Unlock()
+			up.writeDirect.Store(true)
+			up.mu.Unlock()
 			return
 		}
-		l.mu.Unlock()
-		_ = l.conn.SetWriteDeadline(time.Now().Add(l.proxy.config.UpstreamTimeout))
-		if _, err := l.conn.Write(pending); err != nil {
-			l.broken.Store(true)
-			_ = l.conn.Close() // so that the writer notices
-			if l.hasUnconfirmedNoAck() {
-				l.owner.close() // the only way to report lost acks=0 requests
+		up.mu.Unlock()
+		_ = up.conn.SetWriteDeadline(time.Now().Add(up.proxy.config.UpstreamTimeout))
+		if _, err := up.conn.Write(pending); err != nil {
+			up.markBroken()
+			// Closing makes the writer's read fail, so that it handles the requests that have slots.
+			_ = up.conn.Close()
+			if up.noAcks.hasUnconfirmed() {
+				// This is the only way to report that requests with acks=0 are lost.
+				up.owner.close()
 			}
 			return
 		}
-		_ = l.conn.SetWriteDeadline(time.Time{})
-		l.lastSend.Store(time.Now().UnixNano())
+		_ = up.conn.SetWriteDeadline(time.Time{})
+		up.noteSent(time.Now())
 	}
 }
 
 // send writes a small frame, or buffers it until the connection is up.
-func (l *upstreamConn) send(frame []byte, done <-chan struct{}) error {
-	for !l.writeDirect.Load() {
-		l.mu.Lock()
-		if !l.writeDirect.Load() && len(l.pending)+len(frame) <= maxPendingBytes {
-			l.pending = append(l.pending, frame...)
-			l.mu.Unlock()
+func (up *upstreamConn) send(frame []byte, done <-chan struct{}) error {
+	for !up.writeDirect.Load() {
+		// The flag is checked again under the lock, because flush would never send a frame buffered after it is set.
+		up.mu.Lock()
+		if !up.writeDirect.Load() && len(up.pending)+len(frame) <= maxPendingBytes {
+			up.pending = append(up.pending, frame...)
+			up.mu.Unlock()
 			return nil
 		}
-		l.mu.Unlock()
-		if !l.awaitWritable(done) {
-			return nil // the writer handles the failure
+		up.mu.Unlock()
+		if !up.awaitWritable(done) {
+			// The writer handles the failure when it reaches the request's slot.
+			return nil
 		}
 	}
-	l.lastUsed = time.Now()
-	_ = l.conn.SetWriteDeadline(l.lastUsed.Add(l.proxy.config.UpstreamTimeout))
-	_, err := l.conn.Write(frame)
-	l.lastSend.Store(l.lastUsed.UnixNano())
+	up.lastUsed = time.Now()
+	_ = up.conn.SetWriteDeadline(up.lastUsed.Add(up.proxy.config.UpstreamTimeout))
+	_, err := up.conn.Write(frame)
+	up.noteSent(up.lastUsed)
 	return err
 }
 
 // setReadTimeout makes reads fail after timeout.
-func (l *upstreamConn) setReadTimeout(timeout time.Duration) {
-	_ = l.conn.SetReadDeadline(time.Now().Add(timeout)) // fails only on a closed connection, and then so does the read
+func (up *upstreamConn) setReadTimeout(timeout time.Duration) {
+	// This fails only on a closed connection, and then so does the read.
+	_ = up.conn.SetReadDeadline(time.Now().Add(timeout))
 }
 
 // awaitWritable waits until the reader may write directly. It returns false if the connection failed or done is closed.
-func (l *upstreamConn) awaitWritable(done <-chan struct{}) bool {
+func (up *upstreamConn) awaitWritable(done <-chan struct{}) bool {
 	select {
-	case <-l.flushed:
-		return l.writeDirect.Load()
+	case <-up.flushed:
+		return up.writeDirect.Load()
 	case <-done:
 		return false
 	}
 }
 
-// dead reports whether the connection is unusable for new requests, because it has failed or because the broker closed
-// it while it was idle (connections.max.idle.ms).
-func (l *upstreamConn) dead() bool {
-	if !l.dialSucceeded.Load() {
-		return l.failed()
+// checkDead reports whether the connection is unusable for new requests. Nothing reads an idle connection, so it first
+// looks whether the broker has closed it (connections.max.idle.ms), and if so marks it as broken.
+func (up *upstreamConn) checkDead() bool {
+	if !up.dialSucceeded.Load() {
+		return up.failed()
 	}
-	if l.writeDirect.Load() && !l.broken.Load() && l.outstanding.Load() == 0 &&
-		time.Since(l.lastUsed) > idleCheckAfter && l.closedByUpstream() {
-		l.broken.Store(true)
+	if !up.broken.Load() && up.isIdle() && up.closedByUpstream() {
+		up.markBroken()
 	}
-	return l.broken.Load()
+	return up.broken.Load()
+}
+
+// isIdle reports whether the connection is up and has had nothing to do for a while. Only the reader may call it.
+func (up *upstreamConn) isIdle() bool {
+	return up.writeDirect.Load() && up.outstanding.Load() == 0 && time.Since(up.lastUsed) > idleCheckAfter
+}
+
+// markBroken records that the connection cannot carry any more requests.
+func (up *upstreamConn) markBroken() { up.broken.Store(true) }
+
+// noteSent records progress in sending, which restarts the timeout for responses.
+func (up *upstreamConn) noteSent(at time.Time) { up.lastSend.Store(at.UnixNano()) }
+
+func (up *upstreamConn) lastSentAt() time.Time { return time.Unix(0, up.lastSend.Load()) }
+
+// hasUnsettledProduce reports whether the client may not know the result of a Produce on this connection yet. Only the
+// reader may call it.
+func (up *upstreamConn) hasUnsettledProduce() bool {
+	if up.noAckMayFail() {
+		return true
+	}
+	return up.carriedProduce && up.outstanding.Load() > 0
 }
 
 // closedByUpstream reports whether the broker has closed a connection on which no slot is waiting. Unread bytes count
 // as a close, unless they may be a response to a Produce with acks=0.
-func (l *upstreamConn) closedByUpstream() bool {
-	if l.hasUnconfirmedNoAck() {
-		return hungUp(l.conn)
+func (up *upstreamConn) closedByUpstream() bool {
+	if up.noAcks.hasUnconfirmed() {
+		return hungUp(up.conn)
 	}
-	return idleConnBroken(l.conn)
+	return idleConnBroken(up.conn)
 }
 
-// expired reports whether the connection must be replaced because its SASL session is about to expire. The broker would
-// close it on the first request after that. Until expiry is imminent, it waits for a moment with no outstanding
-// requests.
-func (l *upstreamConn) expired() bool {
-	if !l.dialSucceeded.Load() || l.loginExpiry.IsZero() {
+// needsNewLogin reports whether the connection must be replaced because its SASL session is about to expire. The broker
+// would close it on the first request after that.
+func (up *upstreamConn) needsNewLogin() bool {
+	if !up.dialSucceeded.Load() || up.login.expiry.IsZero() {
 		return false
 	}
-	left := time.Until(l.loginExpiry)
-	return left < l.renewBefore && l.outstanding.Load() == 0 || left < l.renewBefore/4
+
+	// Replacing a busy connection makes the client wait, so that is put off until expiry is imminent.
+	left := time.Until(up.login.expiry)
+	isConvenient := left < up.login.renewBefore && up.outstanding.Load() == 0
+	isUrgent := left < up.login.renewBefore/4
+	return isConvenient || isUrgent
 }
 
 // failed reports whether the dial failed or the connection has broken.
-func (l *upstreamConn) failed() bool {
-	if l.dialSucceeded.Load() {
-		return l.broken.Load()
+func (up *upstreamConn) failed() bool {
+	if up.dialSucceeded.Load() {
+		return up.broken.Load()
 	}
-	return l.dialDone() && !l.dialSucceeded.Load()
+	// The dial may have succeeded since the first check.
+	return up.dialDone() && !up.dialSucceeded.Load()
 }
 
 // dialDone reports whether the dial has finished, successfully or not.
-func (l *upstreamConn) dialDone() bool {
+func (up *upstreamConn) dialDone() bool {
 	select {
-	case <-l.ready:
+	case <-up.ready:
 		return true
 	default:
 		return false
@@ -253,68 +304,93 @@ func (l *upstreamConn) dialDone() bool {
 }
 
 // address returns the broker's address, or the first candidate while the dial is in progress.
-func (l *upstreamConn) address() string {
-	if l.dialDone() && l.addr != "" {
-		return l.addr
+func (up *upstreamConn) address() string {
+	if up.dialDone() && up.addr != "" {
+		return up.addr
 	}
-	if len(l.addrs) > 0 {
-		return l.addrs[0]
+	if len(up.addrs) > 0 {
+		return up.addrs[0]
 	}
 	return ""
 }
 
-// requestDone records that a request is no longer outstanding.
-func (l *upstreamConn) requestDone() {
-	if l.outstanding.Add(-1) == 0 && l.retired.Load() {
-		l.closeWhenDelivered()
+// requestStarted records that the request of s is about to be sent, and expects a response.
+func (up *upstreamConn) requestStarted(s *slot) {
+	s.noAckSentBefore = up.noAcks.sentCount()
+	up.outstanding.Add(1)
+}
+
+// requestDone records that a request is no longer outstanding. A retired connection closes after its last one.
+func (up *upstreamConn) requestDone() {
+	remaining := up.outstanding.Add(-1)
+	if remaining == 0 && up.retired.Load() {
+		up.closeWhenDelivered()
 	}
 }
 
 // retire closes the connection once no requests are outstanding.
-func (l *upstreamConn) retire() {
-	l.retired.Store(true)
-	if l.outstanding.Load() == 0 {
-		l.closeWhenDelivered()
+func (up *upstreamConn) retire() {
+	up.retired.Store(true)
+	if up.outstanding.Load() == 0 {
+		up.closeWhenDelivered()
 	}
 }
 
 // closeWhenDelivered closes the connection, after a delay if requests with acks=0 may be in transit (see
 // deliverUnconfirmed).
-func (l *upstreamConn) closeWhenDelivered() {
-	if l.noAckMayFail() && !l.failed() {
-		time.AfterFunc(l.proxy.config.UpstreamTimeout, l.close)
+func (up *upstreamConn) closeWhenDelivered() {
+	if up.noAckMayFail() && !up.failed() {
+		time.AfterFunc(up.proxy.config.UpstreamTimeout, up.close)
 		return
 	}
-	l.close()
+	up.close()
 }
 
 // isClosed reports whether close has been called.
-func (l *upstreamConn) isClosed() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.closed
+func (up *upstreamConn) isClosed() bool {
+	up.mu.Lock()
+	defer up.mu.Unlock()
+	return up.closed
 }
 
-// interrupt wakes the writer if it is blocked in watchUpstream on this connection.
-func (l *upstreamConn) interrupt(q *inflight) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if q.watchedUpstream.Load() == l && !l.interrupted {
-		l.interrupted = true
-		_ = l.conn.SetReadDeadline(time.Unix(1, 0))
+// readWhileIdle blocks the writer until a response header arrives, the read fails or times out, or it is interrupted.
+func (up *upstreamConn) readWhileIdle(q *inflight, timeout time.Duration) (err error) {
+	up.setReadTimeout(timeout)
+	q.watchedUpstream.Store(up)
+
+	// Work that arrived before the store has interrupted nothing.
+	if !q.hasWork() {
+		err = up.in.fill(responseHeaderBytes)
+	}
+
+	// The lock waits for an interrupt in progress, whose deadline would otherwise hit a later read.
+	up.mu.Lock()
+	q.watchedUpstream.Store(nil)
+	up.interrupted = false
+	up.mu.Unlock()
+	return err
+}
+
+// interrupt wakes the writer if it is blocked in readWhileIdle on this connection.
+func (up *upstreamConn) interrupt(q *inflight) {
+	up.mu.Lock()
+	defer up.mu.Unlock()
+	if q.watchedUpstream.Load() == up && !up.interrupted {
+		up.interrupted = true
+		_ = up.conn.SetReadDeadline(time.Unix(1, 0))
 	}
 }
 
 // close may be called from any goroutine, more than once.
-func (l *upstreamConn) close() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
+func (up *upstreamConn) close() {
+	up.mu.Lock()
+	defer up.mu.Unlock()
+	if up.closed {
 		return
 	}
-	l.closed = true
-	if l.conn != nil {
-		_ = l.conn.Close()
-		l.proxy.metrics.Add(tracing.UpstreamConnections, -1)
+	up.closed = true
+	if up.conn != nil {
+		_ = up.conn.Close()
+		up.proxy.metrics.Add(tracing.UpstreamConnections, -1)
 	}
 }
