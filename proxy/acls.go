@@ -293,6 +293,7 @@ func (c *conn) refresh(h wire.RequestHeader, check *acl.Check) error {
 	return c.sendProbes(h, check.Refreshes())
 }
 
+// sendProbes sends probes on the client's upstream connection, without waiting for their results.
 func (c *conn) sendProbes(h wire.RequestHeader, probes []acl.Probe) error {
 	for i := range probes {
 		e := &exchange{probe: &probes[i], sentAt: time.Now()}

@@ -15,7 +15,8 @@ import (
 // Admission control therefore limits the bytes decoded at a time across all clients. Other requests wait undecoded, and
 // reading from their clients stops. Rebalance requests bypass the limit: they are small, and they wait for each other.
 
-// admission is a FIFO semaphore over the bytes of frames that have been decoded but not yet answered.
+// admission is a FIFO semaphore over the bytes of frames that have been decoded but not yet answered. It is safe for
+// concurrent use.
 type admission struct {
 	mu      sync.Mutex
 	limit   int64 // 0 means no limit
@@ -70,7 +71,8 @@ func (a *admission) cancel(waiter *admissionWaiter) bool {
 	for i := range a.waiting {
 		if a.waiting[i] == waiter {
 			a.waiting = slices.Delete(a.waiting, i, i+1)
-			a.admitWaiters() // the next waiter may be small enough
+			// The next waiter may be small enough to fit.
+			a.admitWaiters()
 			return true
 		}
 	}
@@ -92,7 +94,9 @@ func (c *conn) admit(n int) (admitted bool, err error) {
 	case <-timeout.C:
 	case <-c.ctx.Done():
 	}
-	admitted = !c.proxy.admission.cancel(waiter)
+	// Whatever has ended the wait, the waiter may have been admitted by now. Only cancel can tell for sure.
+	canceled := c.proxy.admission.cancel(waiter)
+	admitted = !canceled
 	if c.ctx.Err() == nil && !hungUp(c.client) {
 		return admitted, nil
 	}

@@ -7,7 +7,7 @@ type Backend struct {
 	Store       Store
 	Peers       Peers // nil for a standalone sidecar
 
-	replaced chan struct{}
+	replaced chan struct{} // closed by Replace
 }
 
 func (p *Proxy) backend() *Backend { return p.current.Load() }

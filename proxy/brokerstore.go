@@ -94,7 +94,8 @@ func (t *brokerTable) load() {
 	for _, b := range s.Brokers {
 		switch {
 		case slices.Contains(s.Current, b.ID):
-			b.Seen = time.Now() // it was in the cluster when the previous run ended
+			// It was in the cluster when the previous run ended.
+			b.Seen = time.Now()
 		case time.Since(b.Seen) > brokerRetention:
 			t.save(versionsKey(b.ID), nil)
 			continue
@@ -110,7 +111,7 @@ func (t *brokerTable) load() {
 	}
 	for _, id := range slices.Sorted(maps.Keys(t.brokers)) {
 		t.loadVersions(id)
-		t.bindBroker(t.brokers[id], false)
+		t.bindBroker(t.brokers[id], waitForPort)
 	}
 	t.loadVersions(anyNode)
 	t.updateCommonVersions()
@@ -127,7 +128,8 @@ func (t *brokerTable) saveBrokers() {
 	}
 	for _, id := range slices.Sorted(maps.Keys(t.brokers)) {
 		b := t.brokers[id]
-		seen := b.lastSeen.Truncate(time.Hour).Add(time.Hour) // rounded to avoid a write per refresh
+		// The time is rounded up to the hour, or every refresh would cause a write.
+		seen := b.lastSeen.Truncate(time.Hour).Add(time.Hour)
 		s.Brokers = append(s.Brokers, storedBroker{ID: b.id, Addr: b.addr, Rack: b.rack, Port: b.port, Seen: seen})
 	}
 	if raw, err := json.Marshal(s); err == nil && !bytes.Equal(raw, t.lastSavedBrokers) {
@@ -153,10 +155,7 @@ func (t *brokerTable) saveAll() {
 // written in the background.
 func (t *brokerTable) save(key string, value []byte) {
 	t.pendingWrites[key] = value
-	select {
-	case t.saveNeeded <- struct{}{}:
-	default:
-	}
+	signal(t.saveNeeded)
 }
 
 // saveTableLoop writes queued values until the proxy stops. Shutdown writes the remainder.
@@ -172,6 +171,7 @@ func (p *Proxy) saveTableLoop() {
 	}
 }
 
+// flush writes the queued values, without holding mu meanwhile. A failure is only logged: the table can be rebuilt.
 func (t *brokerTable) flush() {
 	t.mu.Lock()
 	unsaved := t.pendingWrites

@@ -2,17 +2,14 @@ package proxy
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
 	"slices"
 	"strconv"
 	"sync"
-	"syscall"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -31,7 +28,7 @@ const (
 type brokerTable struct {
 	proxy *Proxy
 
-	mu             sync.RWMutex
+	mu             sync.RWMutex // guards all fields below
 	brokers        map[int32]*broker
 	ports          map[int]int32 // node id by listener port
 	localAddrs     []*net.TCPAddr
@@ -52,6 +49,7 @@ type brokerTable struct {
 	saveNeeded       chan struct{}     // capacity 1; wakes saveTableLoop
 }
 
+// broker is an upstream broker and its listener. It is guarded by brokerTable.mu.
 type broker struct {
 	id         int32
 	addr       string // upstream host:port; "" from a change of --upstream until the cluster lists the broker
@@ -61,6 +59,22 @@ type broker struct {
 	lastSeen   time.Time
 	listener   *listener // nil while the port is not bound
 }
+
+// brokerListing says how many of the brokers a response names.
+type brokerListing uint8
+
+const (
+	someBrokers brokerListing = iota // such as a coordinator, or new leaders
+	allBrokers
+)
+
+// addrPolicy says whether a broker list is trusted over the addresses that the table already has.
+type addrPolicy uint8
+
+const (
+	keepAddrs addrPolicy = iota
+	updateAddrs
+)
 
 func (t *brokerTable) init(p *Proxy) {
 	t.proxy = p
@@ -74,24 +88,25 @@ func (t *brokerTable) init(p *Proxy) {
 }
 
 // setBrokers updates the table from the sidecar's own upstream client, whose broker list is authoritative.
-func (t *brokerTable) setBrokers(b upstream.Brokers) {
-	if len(b.Brokers) == 0 {
+func (t *brokerTable) setBrokers(cluster upstream.Brokers) {
+	if len(cluster.Brokers) == 0 {
 		return
 	}
-	endpoints := make([]wire.Endpoint, 0, len(b.Brokers))
-	for _, x := range b.Brokers {
-		endpoints = append(endpoints, wire.Endpoint{ID: x.ID, Host: x.Host, Port: x.Port, Rack: x.Rack})
+	endpoints := make([]wire.Endpoint, 0, len(cluster.Brokers))
+	for _, listed := range cluster.Brokers {
+		endpoints = append(endpoints, wire.Endpoint{ID: listed.ID, Host: listed.Host, Port: listed.Port, Rack: listed.Rack})
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.add(endpoints, true, false)
-	t.clusterID, t.controller = b.ClusterID, b.ControllerID
+	t.add(endpoints, updateAddrs, waitForPort)
+	t.clusterID, t.controller = cluster.ClusterID, cluster.ControllerID
 	t.setCurrent(endpoints)
 	t.saveBrokers()
 }
 
 // setCurrent replaces the list of current brokers. The caller holds mu.
 func (t *brokerTable) setCurrent(endpoints []wire.Endpoint) {
+	// Callers of nodes may still be reading the old array, so it is not reused.
 	t.currentIDs = t.currentIDs[:0:0]
 	for _, e := range endpoints {
 		if t.brokers[e.ID] != nil {
@@ -105,26 +120,32 @@ func (t *brokerTable) setCurrent(endpoints []wire.Endpoint) {
 // maxOwnMetadataAge is how long the upstream client's broker list takes precedence over responses sent to clients.
 const maxOwnMetadataAge = 2 * time.Minute
 
-// learnBrokers opens listeners for the brokers in a response before the client receives it. all means that the response
-// lists every broker. If the sidecar's own client gets no metadata, for example because only the applications have
-// credentials, these responses are the only source.
-func (t *brokerTable) learnBrokers(endpoints []wire.Endpoint, all bool) {
-	if t.upToDate(endpoints, all) {
+// learnBrokers opens listeners for the brokers in a response before the client receives it. If the sidecar's own client
+// gets no metadata, for example because only the applications have credentials, these responses are the only source.
+func (t *brokerTable) learnBrokers(endpoints []wire.Endpoint, listing brokerListing) {
+	if t.upToDate(endpoints, listing) {
 		return
 	}
+
+	// While the sidecar's own list is fresh, a response only adds the brokers that are missing from it.
 	t.proxy.upstream.RequestRefresh()
 	own := t.proxy.upstream.Brokers()
 	ownIsFresh := len(own.Brokers) > 0 && time.Since(own.At) < maxOwnMetadataAge
+	policy := updateAddrs
 	if ownIsFresh {
 		t.setBrokers(own)
+		policy = keepAddrs
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	changed := t.add(endpoints, !ownIsFresh, true)
+
+	changed := t.add(endpoints, policy, moveIfInUse)
 	switch {
-	case all && !ownIsFresh:
+	case listing == allBrokers && !ownIsFresh:
 		t.setCurrent(endpoints)
 	case len(t.currentIDs) == 0:
+		// Until a whole list arrives, the known brokers stand in for it, so that groups have a coordinator.
 		t.currentIDs = slices.Sorted(maps.Keys(t.brokers))
 		t.updateCommonVersions()
 	case !changed:
@@ -134,25 +155,29 @@ func (t *brokerTable) learnBrokers(endpoints []wire.Endpoint, all bool) {
 }
 
 // upToDate reports whether the table already matches endpoints.
-func (t *brokerTable) upToDate(endpoints []wire.Endpoint, all bool) bool {
+func (t *brokerTable) upToDate(endpoints []wire.Endpoint, listing brokerListing) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
+
 	for _, e := range endpoints {
 		b := t.brokers[e.ID]
-		if b == nil || b.listener == nil || b.addr != addrOf(e) || all && !slices.Contains(t.currentIDs, e.ID) {
+		if b == nil || b.listener == nil || b.addr != addrOf(e) {
+			return false
+		}
+		if listing == allBrokers && !slices.Contains(t.currentIDs, e.ID) {
 			return false
 		}
 	}
-	return !all || len(endpoints) == len(t.currentIDs)
+	return listing == someBrokers || len(endpoints) == len(t.currentIDs)
 }
 
 func addrOf(e wire.Endpoint) string { return net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port))) }
 
-// add inserts unknown brokers. If updateAddrs is set, it also updates the addresses of known ones. advertising means
-// that the brokers are about to be advertised to a client. The caller holds mu.
-func (t *brokerTable) add(endpoints []wire.Endpoint, updateAddrs, advertising bool) (changed bool) {
+// add inserts the unknown brokers, and opens the listeners that are missing. The caller holds mu.
+func (t *brokerTable) add(endpoints []wire.Endpoint, addrs addrPolicy, ports portPolicy) (changed bool) {
 	if t.proxy.ctx.Err() != nil {
-		return false // shutting down: no more listeners
+		// Shutdown would miss a listener that is opened now.
+		return false
 	}
 	now := time.Now()
 	byID := func(a, b wire.Endpoint) int { return cmp.Compare(a.ID, b.ID) }
@@ -170,102 +195,19 @@ func (t *brokerTable) add(endpoints []wire.Endpoint, updateAddrs, advertising bo
 			t.brokers[e.ID] = b
 			t.loadVersions(e.ID)
 		}
-		if b.addr == "" || updateAddrs {
+		if b.addr == "" || addrs == updateAddrs {
 			changed = changed || b.addr != addrOf(e)
 			b.addr, b.rack = addrOf(e), e.Rack
 		}
 		b.lastSeen = now
 		if b.listener == nil {
-			t.bindBroker(b, advertising)
+			t.bindBroker(b, ports)
 			changed = true
 		} else {
 			b.listener.upstream.Store(new(b.addr))
 		}
 	}
 	return changed
-}
-
-// bindBroker opens a broker's listener. A port that belongs to another process is never advertised, so if the port is
-// in use, the next free one is tried. The exception is a port that clients may remember: it is retried later, unless
-// the broker must be advertised now (advertising). The caller holds mu.
-func (t *brokerTable) bindBroker(b *broker, advertising bool) {
-	p := t.proxy
-	if p.ctx.Err() != nil {
-		return
-	}
-	var skipped []int
-	for {
-		if p.basePort != 0 && b.port == 0 {
-			b.port = t.freePort(b.id, skipped)
-			t.ports[b.port] = b.id
-		}
-		lns, port, err := p.bind(b.port)
-		if err == nil {
-			b.port = port
-			t.listen(b, lns)
-			return
-		}
-		inUse := errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EACCES)
-		if p.basePort == 0 || !inUse || b.advertised && !advertising || len(skipped) == maxPortAttempts {
-			p.warnings.WarnLimited(fmt.Sprint("bind ", b.port, b.id), 1,
-				"cannot bind broker port, retrying every second",
-				"port", b.port, "node", b.id, "err", err, "hint", "free the port, or choose other ports with --listen")
-			p.scheduleRebind()
-			return
-		}
-		p.warnings.WarnLimited(fmt.Sprint("in use ", b.port, b.id), 1, "broker port is in use, trying the next one",
-			"port", b.port, "node", b.id, "hint", "change --listen to move all broker ports")
-		skipped = append(skipped, b.port)
-		delete(t.ports, b.port)
-		b.port, b.advertised = 0, false
-	}
-}
-
-func (t *brokerTable) listen(b *broker, lns []net.Listener) {
-	p := t.proxy
-	b.advertised = true
-	b.listener = &listener{node: b.id, lns: lns}
-	b.listener.upstream.Store(new(b.addr))
-	t.addLocalAddrs(lns)
-	p.metrics.Add(tracing.BrokerListeners, 1)
-	addr := net.JoinHostPort(p.advertiseHost, strconv.Itoa(b.port))
-	p.logger.Info("listening for upstream broker", "node", b.id, "addr", addr, "upstream", b.addr)
-	p.accept(b.listener)
-}
-
-// freePort picks a port for a new broker. It starts at the port derived from the id, and skips other brokers' ports and
-// those in skipped.
-func (t *brokerTable) freePort(id int32, skipped []int) int {
-	first := t.proxy.basePort + 1
-	for i := range maxBrokers {
-		port := first + (int(id)%portSpread+i)%maxBrokers
-		if _, inUse := t.ports[port]; !inUse && port < 1<<16 && !slices.Contains(skipped, port) {
-			return port
-		}
-	}
-	return first + int(id)%portSpread // no port left below 65536; the bind reports the error
-}
-
-func (t *brokerTable) addLocalAddrs(lns []net.Listener) {
-	for _, ln := range lns {
-		if addr, ok := ln.Addr().(*net.TCPAddr); ok {
-			t.localAddrs = append(t.localAddrs, addr)
-		}
-	}
-}
-
-// isSelf reports whether an outgoing connection has reached one of this proxy's own listeners.
-func (t *brokerTable) isSelf(remote, local net.Addr) bool {
-	to, ok := remote.(*net.TCPAddr)
-	from, ok2 := local.(*net.TCPAddr)
-	if !ok || !ok2 {
-		return false
-	}
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return slices.ContainsFunc(t.localAddrs, func(own *net.TCPAddr) bool {
-		return own.Port == to.Port && (own.IP.Equal(to.IP) || own.IP.IsUnspecified() && to.IP.Equal(from.IP))
-	})
 }
 
 // advertise returns the address of a node's listener. ok is false if it has none.
@@ -277,16 +219,6 @@ func (t *brokerTable) advertise(node int32) (host string, port int32, ok bool) {
 		return "", 0, false
 	}
 	return t.proxy.advertiseHost, int32(b.port), true
-}
-
-// ensureListener retries a failed bind for a broker that is about to be advertised.
-func (t *brokerTable) ensureListener(node int32) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if b := t.brokers[node]; b != nil && b.listener == nil {
-		t.bindBroker(b, true)
-		t.saveBrokers()
-	}
 }
 
 // coordinatorOf returns the node advertised as a group's coordinator, and the address of its listener.
@@ -325,7 +257,8 @@ func (t *brokerTable) fallbackAddrs(avoid string, start int) []string {
 	t.mu.RLock()
 	var all []string
 	for i := range t.currentIDs {
-		if b := t.brokers[t.currentIDs[(i+start)%len(t.currentIDs)]]; b != nil && b.addr != "" && b.addr != avoid {
+		id := t.currentIDs[(i+start)%len(t.currentIDs)]
+		if b := t.brokers[id]; b != nil && b.addr != "" && b.addr != avoid {
 			all = append(all, b.addr)
 		}
 	}
@@ -369,6 +302,7 @@ func (t *brokerTable) isKnownAddr(addr string) bool {
 	return t.nodeOf(addr) != anyNode
 }
 
+// nodeOf returns the id of the broker at addr, or anyNode if none is known, as for many bootstrap addresses.
 func (t *brokerTable) nodeOf(addr string) int32 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -378,49 +312,4 @@ func (t *brokerTable) nodeOf(addr string) int32 {
 		}
 	}
 	return anyNode
-}
-
-// maintain retries failed binds and frees the ports of expired brokers. It returns the delay until the next call.
-func (t *brokerTable) maintain(now time.Time) time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	next := time.Hour
-	changed := false
-	for _, id := range t.currentIDs {
-		if b := t.brokers[id]; b != nil {
-			b.lastSeen = now
-		}
-	}
-	for _, b := range t.brokers {
-		switch {
-		case now.Sub(b.lastSeen) > brokerRetention:
-			t.forget(b)
-			changed = true
-		case b.listener == nil:
-			t.bindBroker(b, false)
-			if b.listener == nil {
-				next = time.Second
-			} else {
-				changed = true
-			}
-		}
-	}
-	if changed {
-		t.saveBrokers()
-	}
-	return next
-}
-
-func (t *brokerTable) forget(b *broker) {
-	delete(t.brokers, b.id)
-	delete(t.ports, b.port)
-	delete(t.versions, b.id)
-	t.save(versionsKey(b.id), nil)
-	if b.listener == nil {
-		return
-	}
-	t.proxy.logger.Info("freed the port of an upstream broker not seen for a day", "node", b.id, "port", b.port)
-	t.proxy.metrics.Add(tracing.BrokerListeners, -1)
-	b.listener.close()
-	t.localAddrs = slices.DeleteFunc(t.localAddrs, func(a *net.TCPAddr) bool { return a.Port == b.port })
 }

@@ -16,7 +16,8 @@ func (t *brokerTable) learnVersions(addr string, resp *kmsg.ApiVersionsResponse)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if seed := t.versions[anyNode]; node != anyNode && seed != nil && !bytes.Equal(encodeVersions(seed), raw) {
-		delete(t.versions, anyNode) // it may predate an upgrade, and the seed may never be dialed again
+		// The bootstrap server's response may predate an upgrade, and that address may never be dialed again.
+		delete(t.versions, anyNode)
 		t.updateCommonVersions()
 		t.save(versionsKey(anyNode), nil)
 	}

@@ -25,9 +25,12 @@ const (
 func (c *conn) downgradeMetadata(h wire.RequestHeader, frame []byte) ([]byte, error) {
 	req, _ := request{RequestHeader: h, frame: frame[4:]}.decode().(*kmsg.MetadataRequest)
 	if req == nil {
-		return frame, nil // let the broker reject it
+		// The broker will reject it.
+		return frame, nil
 	}
-	lookupErr, cache := c.resolveTopicIDs(req.Topics), topicCache{table: &c.proxy.table}
+
+	lookupErr := c.resolveTopicIDs(req.Topics)
+	cache := topicCache{table: &c.proxy.table}
 	for i := range req.Topics {
 		t := &req.Topics[i]
 		if quirks.AsksByID(t) {
@@ -41,14 +44,18 @@ func (c *conn) downgradeMetadata(h wire.RequestHeader, frame []byte) ([]byte, er
 				}
 				t.Topic = &cached.Name
 			}
-			req.AllowAutoTopicCreation = false // the topic may have been deleted since
+
+			// The topic may have been deleted since, and asking for it by name must not create it again.
+			req.AllowAutoTopicCreation = false
 		}
 		t.TopicID = [16]byte{}
 	}
 	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.MetadataRequestTopic) bool { return t.Topic == nil })
+
+	// The version appears in the header too, after the size and the API key.
 	req.Version = lastMetadataByName
 	downgraded := replaceBody(h, frame, req)
-	binary.BigEndian.PutUint16(downgraded[6:], lastMetadataByName)
+	binary.BigEndian.PutUint16(downgraded[4+2:], lastMetadataByName)
 	return downgraded, nil
 }
 

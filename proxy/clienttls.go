@@ -43,8 +43,9 @@ func (l tlsListener) Accept() (net.Conn, error) {
 	}
 	c := new(tlsClientConn)
 	c.TLSConn = auth.TLSServer(socket, &tls.Config{
-		MinVersion:             tls.VersionTLS12,
-		SessionTicketsDisabled: true, // a resumed session would not see a new certificate
+		MinVersion: tls.VersionTLS12,
+		// A resumed session would not see a new certificate.
+		SessionTicketsDisabled: true,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			c.offered = l.certificate()
 			return c.offered, nil
@@ -84,7 +85,8 @@ func (c *tlsClientConn) handshakeError(err error) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return protocolErrorf(tracing.ProtocolErrorTLS, "client did not complete the TLS handshake within %v",
 			clientHandshakeTimeout)
-	case errors.As(err, &record) && record.Conn != nil: // the first bytes were not TLS
+	case errors.As(err, &record) && record.Conn != nil:
+		// The first bytes were not TLS.
 		if name := wire.Sniff(record.RecordHeader[:]); name != "" && record.RecordHeader[0] >= ' ' {
 			return protocolErrorf(tracing.ProtocolErrorHTTP,
 				"received %s on a Kafka port: health checks and metrics are at --http", name)

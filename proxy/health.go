@@ -11,7 +11,8 @@ import (
 const probeInterval = 500 * time.Millisecond
 
 // health tracks the upstream addresses suspected to be down. A suspect gets no requests that another broker can serve.
-// It is probed in the background, so that client requests are not used to detect its recovery.
+// It is probed in the background, so that client requests are not used to detect its recovery. It is safe for
+// concurrent use.
 type health struct {
 	mu       sync.Mutex
 	suspects map[string]struct{}
@@ -78,7 +79,8 @@ func (p *Proxy) probe(addr string) {
 		if !p.table.isKnownAddr(addr) {
 			return
 		}
-		p.upstream.RequestRefresh() // until the broker drops out of the list: FindCoordinator must agree with Metadata
+		// FindCoordinator must agree with Metadata, so the sidecar has to notice soon when the broker drops out.
+		p.upstream.RequestRefresh()
 		select {
 		case <-time.After(probeInterval):
 		case <-p.ctx.Done():

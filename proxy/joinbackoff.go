@@ -10,14 +10,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// delayRejectedJoin blocks until quirks.JoinBackoff has passed since began, if result is such an error.
+// delayRejectedJoin blocks until quirks.JoinBackoff has passed since began, if result rejects a joining heartbeat with
+// COORDINATOR_LOAD_IN_PROGRESS. Java clients would otherwise resend it in a tight loop.
 func (c *conn) delayRejectedJoin(s *slot, result outcome, began time.Time) error {
 	if !api.IsJoinHeartbeat(s.call.request) {
 		return nil
 	}
 	response := result.response
 	if response == nil {
-		response, _ = wire.DecodeResponse(s.apiKey, s.call.request.GetVersion(), result.frame) // else relay it as it is
+		// A frame that cannot be decoded is relayed without a delay.
+		response, _ = wire.DecodeResponse(s.apiKey, s.call.request.GetVersion(), result.frame)
 	}
 	if !api.HasError(response, kerr.CoordinatorLoadInProgress.Code) {
 		return nil
@@ -25,7 +27,8 @@ func (c *conn) delayRejectedJoin(s *slot, result outcome, began time.Time) error
 	if err := c.flush(); err != nil {
 		return err
 	}
-	select { // not waitForWork, which returns at once for a request that has its response
+	// This cannot use waitForWork, which returns at once for a request that has its response.
+	select {
 	case <-time.After(time.Until(began.Add(quirks.JoinBackoff))):
 		return nil
 	case <-c.ctx.Done():

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -16,15 +17,15 @@ import (
 // listener accepts client connections for one broker, or for bootstrapping if node is anyNode.
 type listener struct {
 	node         int32
-	lns          []net.Listener
+	sockets      []net.Listener
 	dialFailures atomic.Int32 // consecutive failed dials
 
 	upstream atomic.Pointer[string] // the broker's address, readable without a lock; nil for the bootstrap listener
 }
 
 func (l *listener) close() {
-	for _, ln := range l.lns {
-		_ = ln.Close()
+	for _, socket := range l.sockets {
+		_ = socket.Close()
 	}
 }
 
@@ -37,7 +38,9 @@ func (l *listener) hasMovedFrom(addr string) bool {
 // failureDelay returns how long to wait before disconnecting a client whose broker is unreachable. Clients reset their
 // backoff whenever a connection opens, so without the delay they would reconnect in a tight loop.
 func (l *listener) failureDelay() time.Duration {
-	return min(failureDelayMin<<min(max(l.dialFailures.Load()-1, 0), 8), failureDelayMax)
+	// The delay doubles with each failure after the first. Limiting the shift prevents an overflow.
+	doublings := min(max(l.dialFailures.Load()-1, 0), 8)
+	return min(failureDelayMin<<doublings, failureDelayMax)
 }
 
 // recordDial counts the consecutive failures to reach the listener's broker, which lengthen failureDelay.
@@ -88,18 +91,24 @@ func (p *Proxy) checkSelfLoop() error {
 		if err != nil {
 			continue
 		}
-		for _, ip := range ips {
-			listenIP := net.ParseIP(p.listenHost)
-			isSelf := p.listenHost == loopback && ip.Equal(net.IPv6loopback) ||
-				listenIP != nil && listenIP.Equal(ip) ||
-				listenIP.IsUnspecified() && ip.IsLoopback()
-			if isSelf {
-				return fmt.Errorf("--upstream %s is this sidecar's own --listen %s: "+
-					"set --upstream to the Kafka brokers", seed, p.config.Listen)
-			}
+		if slices.ContainsFunc(ips, p.listensOn) {
+			return fmt.Errorf("--upstream %s is this sidecar's own --listen %s: "+
+				"set --upstream to the Kafka brokers", seed, p.config.Listen)
 		}
 	}
 	return nil
+}
+
+// listensOn reports whether the proxy's listeners accept connections to ip.
+func (p *Proxy) listensOn(ip net.IP) bool {
+	listenIP := net.ParseIP(p.listenHost)
+	switch {
+	case listenIP.Equal(ip):
+		return true
+	case p.listenHost == loopback:
+		return ip.Equal(net.IPv6loopback)
+	}
+	return listenIP.IsUnspecified() && ip.IsLoopback()
 }
 
 // bind listens on a port of the configured host, or on any port if port is 0. For the loopback host it listens on both
@@ -112,35 +121,37 @@ func (p *Proxy) bind(port int) ([]net.Listener, int, error) {
 	if addr, ok := first.Addr().(*net.TCPAddr); ok {
 		port = addr.Port
 	}
-	lns := []net.Listener{first}
+	sockets := []net.Listener{first}
 	if p.listenHost != loopback {
-		return lns, port, nil
+		return sockets, port, nil
 	}
 	second, err := p.config.Listener("tcp", net.JoinHostPort("::1", strconv.Itoa(port)))
 	switch {
 	case err == nil:
-		lns = append(lns, second)
+		sockets = append(sockets, second)
 	case errors.Is(err, syscall.EADDRINUSE):
 		p.warnings.WarnLimited(fmt.Sprint("ipv6 ", port), 1, "port is in use on ::1", "port", port,
 			"hint", "configure clients with 127.0.0.1 instead of localhost")
-	default: // IPv6 is unavailable
+	default:
+		// IPv6 is unavailable, which is common in containers.
 	}
-	return lns, port, nil
+	return sockets, port, nil
 }
 
 // accept starts accepting on all addresses of a listener.
 func (p *Proxy) accept(l *listener) {
-	for _, ln := range l.lns {
+	for _, socket := range l.sockets {
 		p.running.Add(1)
-		go p.acceptFrom(l, ln)
+		go p.acceptFrom(l, socket)
 	}
 }
 
-func (p *Proxy) acceptFrom(l *listener, ln net.Listener) {
+// acceptFrom serves the clients that connect to one socket of a listener, until that is closed.
+func (p *Proxy) acceptFrom(l *listener, socket net.Listener) {
 	defer p.running.Done()
 	backoff := acceptBackoffMin
 	for {
-		client, err := ln.Accept()
+		client, err := socket.Accept()
 		switch {
 		case err == nil:
 			backoff = acceptBackoffMin
@@ -148,9 +159,10 @@ func (p *Proxy) acceptFrom(l *listener, ln net.Listener) {
 			p.serve(l, client)
 		case errors.Is(err, net.ErrClosed) || p.ctx.Err() != nil || !isNetworkError(err):
 			return
-		default: // out of file descriptors, or the client has already disconnected
-			p.warnings.WarnLimited("accept "+ln.Addr().String(), 1, "cannot accept client connection, retrying",
-				"addr", ln.Addr(), "err", err)
+		default:
+			// The process is out of file descriptors, or the client has already disconnected.
+			p.warnings.WarnLimited("accept "+socket.Addr().String(), 1, "cannot accept client connection, retrying",
+				"addr", socket.Addr(), "err", err)
 			select {
 			case <-time.After(backoff):
 			case <-p.ctx.Done():
@@ -186,9 +198,4 @@ func (p *Proxy) maintainListeners() {
 	}
 }
 
-func (p *Proxy) scheduleRebind() {
-	select {
-	case p.rebind <- struct{}{}:
-	default:
-	}
-}
+func (p *Proxy) scheduleRebind() { signal(p.rebind) }

@@ -51,6 +51,7 @@ func (c *conn) awaitLogin() error {
 	if c.acls != nil {
 		c.acls.reset()
 	}
+	// The proxy cannot repeat this login, so the writer must disconnect the client if the broker closes its connection.
 	if !c.servedLocally {
 		c.loginConn.Store(c.primary)
 		c.inflight.notifyWriter()
@@ -118,6 +119,7 @@ func (c *conn) rejectHandshakeV0() error {
 			"and turn SASL off in the client")
 }
 
+// loginFailed logs a failed login with the given fields, and returns the error that closes the connection.
 func (c *conn) loginFailed(fields ...any) error {
 	c.proxy.warnings.WarnLimited("login "+c.session.client.Host, 1, "client login failed; closing the connection",
 		append([]any{"client", c.client.RemoteAddr()}, fields...)...)

@@ -39,10 +39,14 @@ func (c *conn) uncheckedGroups(req kmsg.Request) []string {
 	if !c.checksGroups() {
 		return nil
 	}
+
 	traits := api.TraitsOf(req)
-	if joins, _ := api.Joins(req); traits.UpstreamOnly() || !joins && !traits.Commits && !traits.Fetches {
+	joins, _ := api.Joins(req)
+	startsToUseGroup := joins || traits.Commits || traits.Fetches
+	if traits.UpstreamOnly() || !startsToUseGroup {
 		return nil
 	}
+
 	return slices.DeleteFunc(slices.Clone(api.GroupsOf(req)), func(id string) bool {
 		return c.checkedGroups[id] || !c.proxy.config.Imports(id)
 	})
@@ -53,48 +57,67 @@ func (c *conn) checkGroups(h wire.RequestHeader, req kmsg.Request, ids []string)
 	for _, id := range ids {
 		upstream := &asClient{conn: c, header: h}
 		why, cause := c.whyNotServed(upstream, id)
-		switch {
-		case upstream.broken != nil:
+		if upstream.broken != nil {
 			return nil, upstream.broken
-		case why != "":
-			code, sender := api.WaitCode(req), c.clientOf(h)
-			if api.IsDenied(cause) {
-				code = kerr.GroupAuthorizationFailed.Code
-			}
-			rejection := core.NewRejection(req, &sender, code, core.RejectOther)
-			rejection.Group, rejection.Why, rejection.Hint = id, why, api.LoginHint
-			c.proxy.backend().Coordinator.Refused(rejection)
-			c.pause(refusalDelay)
-			if errors.Is(cause, kerr.NotCoordinator) { // the only signal after which every client finds the coordinator again
-				return nil, errUpstreamClosed
-			}
-			return api.ErrorResponse(req, code), nil
-		case c.checkedGroups == nil || len(c.checkedGroups) >= maxCheckedGroups:
+		}
+		if why != "" {
+			return c.refuseGroup(h, req, id, why, cause)
+		}
+
+		if c.checkedGroups == nil || len(c.checkedGroups) >= maxCheckedGroups {
 			c.checkedGroups = map[string]bool{}
 		}
 		c.checkedGroups[id] = true
 	}
-	if hungUp(c.client) { // it may have sent a newer commit since
+
+	// A client that has disconnected during the lookups may have sent a newer commit since, which this would overwrite.
+	if hungUp(c.client) {
 		return nil, net.ErrClosed
 	}
 	return nil, nil
 }
 
+// refuseGroup reports the result of whyNotServed to the coordinator, and returns the error response after refusalDelay.
+func (c *conn) refuseGroup(h wire.RequestHeader, req kmsg.Request, id, why string, cause error) (kmsg.Response, error) {
+	code := api.WaitCode(req)
+	if api.IsDenied(cause) {
+		code = kerr.GroupAuthorizationFailed.Code
+	}
+
+	sender := c.clientOf(h)
+	rejection := core.NewRejection(req, &sender, code, core.RejectOther)
+	rejection.Group = id
+	rejection.Why = why
+	rejection.Hint = api.LoginHint
+	c.proxy.backend().Coordinator.Refused(rejection)
+	c.pause(refusalDelay)
+
+	// The lookup needs another broker. A disconnect is the only signal after which every client finds it.
+	if errors.Is(cause, kerr.NotCoordinator) {
+		return nil, errUpstreamClosed
+	}
+	return api.ErrorResponse(req, code), nil
+}
+
 // whyNotServed returns why the sidecars must not serve a group, or "". cause is the error of the lookup, if any.
 func (c *conn) whyNotServed(upstream *asClient, id string) (why string, cause error) {
 	const noLogin = ", and the sidecar has no login of its own"
-	g, err := lookup.Describe(c.ctx, upstream, id)
+	g, describeErr := lookup.Describe(c.ctx, upstream, id)
 	offsets, fetchErr := lookup.FetchOffsets(c.ctx, upstream, id)
-	switch err = cmp.Or(fetchErr, err); {
+	err := cmp.Or(fetchErr, describeErr)
+
+	switch {
 	case g.HasConsumers():
 		why = "the group has members in the upstream cluster" + noLogin
-	case len(g.Members) > 0 || slices.ContainsFunc(offsets, hasOffset): // the members are placeholders
+	case len(g.Members) > 0 || slices.ContainsFunc(offsets, hasOffset):
+		// Members that are not consumers are placeholders, so other sidecars have claimed the group.
 		why = "the group has offsets in the upstream cluster" + noLogin
 	case err == nil, api.IsDenied(err) && !c.proxy.config.RequireImport:
 		return "", nil
 	default:
 		why = fmt.Sprintf("the group's upstream offsets cannot be read with the client's login (%v)%s", err, noLogin)
 	}
+	// A group that has offsets in the sidecars resumes from those, so only direct consumers stand in its way.
 	// This fetch also shows the active sidecar that the group needs a login, for its status and reports.
 	local, _ := lookup.FetchOffsets(c.ctx, asSidecar{c.proxy}, id)
 	if !g.HasConsumers() && slices.ContainsFunc(local, hasOffset) {
@@ -112,7 +135,7 @@ func (c *conn) findUpstreamCoordinator(h wire.RequestHeader, req *kmsg.FindCoord
 		return nil, err
 	}
 	resp, table := response.(*kmsg.FindCoordinatorResponse), &c.proxy.table
-	if req.Version < 4 {
+	if req.Version < firstBatchedLookup {
 		resp.Coordinators = []kmsg.FindCoordinatorResponseCoordinator{
 			{Key: req.CoordinatorKey, NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port, ErrorCode: resp.ErrorCode},
 		}
@@ -120,7 +143,7 @@ func (c *conn) findUpstreamCoordinator(h wire.RequestHeader, req *kmsg.FindCoord
 	nodes := map[string]int32{}
 	for _, found := range resp.Coordinators {
 		if found.ErrorCode == 0 {
-			table.learnBrokers([]wire.Endpoint{{ID: found.NodeID, Host: found.Host, Port: found.Port}}, false)
+			table.learnBrokers([]wire.Endpoint{{ID: found.NodeID, Host: found.Host, Port: found.Port}}, someBrokers)
 			nodes[found.Key] = found.NodeID
 		}
 	}
@@ -144,6 +167,7 @@ type asClient struct {
 	broken error // why the connection must close
 }
 
+// Request sends req in a version that the client's broker supports. Calls take turns, because each acts as the reader.
 func (u *asClient) Request(_ context.Context, req kmsg.Request) (response kmsg.Response, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -152,7 +176,8 @@ func (u *asClient) Request(_ context.Context, req kmsg.Request) (response kmsg.R
 		return nil, errUpstreamUnreachable
 	}
 	i := slices.IndexFunc(broker.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == req.Key() })
-	if i < 0 { // the broker would close the connection
+	// The broker would close the connection on a request that it does not advertise.
+	if i < 0 {
 		return nil, kerr.UnsupportedVersion
 	}
 	req.SetVersion(min(broker.ApiKeys[i].MaxVersion, req.MaxVersion(), maxFetchOfOneGroup))

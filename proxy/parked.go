@@ -40,8 +40,8 @@ func (p *parkedSessions) takeAll() map[*session]struct{} {
 func (p *Proxy) resumeSessions() {
 	defer p.running.Done()
 	for {
-		b := p.backend()
-		status := b.Coordinator.Status()
+		backend := p.backend()
+		status := backend.Coordinator.Status()
 		if p.target().exists() {
 			for s := range p.parked.takeAll() {
 				s.resume()
@@ -49,7 +49,7 @@ func (p *Proxy) resumeSessions() {
 		}
 		select {
 		case <-status.Changed:
-		case <-b.replaced:
+		case <-backend.replaced:
 		case <-p.parked.wake:
 		case <-p.ctx.Done():
 			return

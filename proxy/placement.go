@@ -1,8 +1,6 @@
 package proxy
 
-import (
-	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
-)
+import core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 
 // coordinatorOf returns the node advertised as a group's coordinator, or false if there are no nodes. It uses
 // rendezvous hashing on the group's __consumer_offsets partition, so adding or removing a broker moves only the groups
@@ -15,14 +13,18 @@ func coordinatorOf(groupID string, nodes []int32) (node int32, ok bool) {
 }
 
 // leaderOf returns the node advertised as the leader of a __consumer_offsets partition.
-func leaderOf(partition int32, nodes []int32) (node int32, ok bool) {
-	var best uint64
-	for _, n := range nodes {
-		if w := rendezvousHash(partition, n); !ok || w > best || w == best && n < node {
-			best, node, ok = w, n, true
+func leaderOf(partition int32, nodes []int32) (leader int32, ok bool) {
+	var bestWeight uint64
+	for i, node := range nodes {
+		// Ties go to the lower id, so that the order of nodes does not matter.
+		weight := rendezvousHash(partition, node)
+		winsTie := weight == bestWeight && node < leader
+		if i == 0 || weight > bestWeight || winsTie {
+			bestWeight = weight
+			leader = node
 		}
 	}
-	return node, ok
+	return leader, len(nodes) > 0
 }
 
 // Node returns the broker that clients see as a group's coordinator, or -1 if no broker is known.

@@ -66,11 +66,15 @@ func (c *conn) logHiddenProtocol(key int16) {
 // heartbeat is rejected.
 func (c *conn) lookUpSubscription(req kmsg.Request) {
 	heartbeat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest)
-	if !ok || heartbeat.MemberEpoch != 0 || c.proxy.lookUpFailed.Load() || len(c.proxy.upstream.TopicNames()) > 0 {
+	isJoin := ok && heartbeat.MemberEpoch == 0
+	if !isJoin || c.proxy.lookUpFailed.Load() || len(c.proxy.upstream.TopicNames()) > 0 {
 		return
 	}
 	names := heartbeat.SubscribedTopicNames
-	if len(names) > 0 && c.refreshTopics(names[:min(len(names), maxLookupTopics)], nil) != nil {
+	if len(names) == 0 {
+		return
+	}
+	if err := c.refreshTopics(names[:min(len(names), maxLookupTopics)], nil); err != nil {
 		c.proxy.lookUpFailed.Store(true)
 	}
 }
@@ -89,7 +93,8 @@ func (p *Proxy) rejectWithoutTopicIDs(r *coordinator.Request) {
 	leave, done := kmsg.NewPtrConsumerGroupHeartbeatRequest(), r.Done
 	leave.Version, leave.Group = heartbeat.Version, heartbeat.Group
 	leave.MemberID, leave.MemberEpoch = heartbeat.MemberID, -1
-	r.Body, r.Done = leave, func(_ kmsg.Response, err error) {
+	r.Body = leave
+	r.Done = func(_ kmsg.Response, err error) {
 		if err != nil {
 			done(nil, err)
 			return

@@ -150,7 +150,7 @@ type Proxy struct {
 	servedCachedList atomic.Bool // some client has gotCachedList set (topiclist.go)
 	lookUpFailed     atomic.Bool // lookUpSubscription has failed, and must not delay further joins during an outage
 
-	mu         sync.Mutex
+	mu         sync.Mutex // guards conns
 	conns      map[*conn]struct{}
 	connClosed chan struct{} // capacity 1; wakes drain
 }
@@ -176,7 +176,13 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 		rebind:     make(chan struct{}, 1),
 		mover:      frameMover{splices: make(chan struct{}, maxSplices), metrics: metrics},
 	}
-	p.current.Store(&Backend{config.Node, c, store, peers, make(chan struct{})})
+	p.current.Store(&Backend{
+		Node:        config.Node,
+		Coordinator: c,
+		Store:       store,
+		Peers:       peers,
+		replaced:    make(chan struct{}),
+	})
 	p.admission.limit = config.MaxDecoded
 	if config.Tracer != nil && config.RecordLinks {
 		p.recordTraces = &recordTraces{tracer: config.Tracer}
@@ -199,15 +205,13 @@ func (p *Proxy) Start() error {
 	if err := p.checkSelfLoop(); err != nil {
 		return err
 	}
-	lns, bound, err := p.bind(port)
+	sockets, bound, err := p.bind(port)
 	if err != nil {
 		return fmt.Errorf("bind --listen %s: %w (if another process uses the port, stop it or choose another port)",
 			p.config.Listen, err)
 	}
-	p.bootstrap = &listener{node: anyNode, lns: lns}
-	p.table.mu.Lock()
-	p.table.addLocalAddrs(lns)
-	p.table.mu.Unlock()
+	p.bootstrap = &listener{node: anyNode, sockets: sockets}
+	p.table.addBootstrap(sockets)
 	p.table.load()
 	p.upstream.OnBrokers(p.table.setBrokers)
 	p.table.setBrokers(p.upstream.Brokers())
@@ -231,7 +235,7 @@ func (p *Proxy) Addr() net.Addr {
 	if p.bootstrap == nil {
 		return nil
 	}
-	return p.bootstrap.lns[0].Addr()
+	return p.bootstrap.sockets[0].Addr()
 }
 
 // Addrs returns the advertised address of each bound broker listener, by node id.
@@ -263,13 +267,7 @@ func (p *Proxy) Shutdown(ctx context.Context) error {
 	if p.bootstrap != nil {
 		p.bootstrap.close()
 	}
-	p.table.mu.Lock()
-	for _, b := range p.table.brokers {
-		if b.listener != nil {
-			b.listener.close()
-		}
-	}
-	p.table.mu.Unlock()
+	p.table.closeListeners()
 	p.mu.Lock()
 	for c := range p.conns {
 		c.close()
@@ -296,9 +294,10 @@ func (p *Proxy) Drain(ctx context.Context) error {
 	}
 }
 
+// serve starts the goroutines of a new client connection, unless the proxy is stopping or has too many.
 func (p *Proxy) serve(l *listener, client net.Conn) {
 	p.mu.Lock()
-	if p.ctx.Err() != nil { // shutting down
+	if p.ctx.Err() != nil {
 		p.mu.Unlock()
 		_ = client.Close()
 		return
@@ -327,8 +326,5 @@ func (p *Proxy) removeConn(c *conn) {
 	delete(p.conns, c)
 	p.mu.Unlock()
 	p.metrics.Add(tracing.ConnectionsOpen, -1)
-	select {
-	case p.connClosed <- struct{}{}:
-	default:
-	}
+	signal(p.connClosed)
 }

@@ -20,8 +20,9 @@ const (
 // recordTraces remembers the trace contexts of fetched records (--trace-record-links), so that a commit's span can link
 // to the records it covers. A lagging consumer fetches them long before it commits.
 type recordTraces struct {
-	tracer    *tracing.Tracer
-	mu        sync.Mutex
+	tracer *tracing.Tracer
+
+	mu        sync.Mutex                        // guards the fields below
 	records   map[topicPartition][]tracedRecord // sorted by offset
 	count     int                               // of all records
 	committed map[groupPartition]int64
@@ -50,78 +51,98 @@ func indexOfOffset(records []tracedRecord, offset int64) int {
 }
 
 // addFromFetch records the trace contexts found in a Fetch response.
-func (l *recordTraces) addFromFetch(response *kmsg.FetchResponse, upstream Upstream) {
+func (t *recordTraces) addFromFetch(response *kmsg.FetchResponse, upstream Upstream) {
 	var fetched []tracedRecord
 	for i := range response.Topics {
-		t := &response.Topics[i]
-		if t.Topic == "" {
-			t.Topic, _ = upstream.TopicName(t.TopicID)
+		fetchedTopic := &response.Topics[i]
+		if fetchedTopic.Topic == "" {
+			fetchedTopic.Topic, _ = upstream.TopicName(fetchedTopic.TopicID)
 		}
-		for j := range t.Partitions {
+		for j := range fetchedTopic.Partitions {
 			fetched = fetched[:0]
-			upstream.VisitHeaders(&t.Partitions[j], tracing.Traceparent, func(offset int64, value []byte) {
-				if origin, ok := l.tracer.ParseOrigin(value); ok {
+			upstream.VisitHeaders(&fetchedTopic.Partitions[j], tracing.Traceparent, func(offset int64, value []byte) {
+				if origin, ok := t.tracer.ParseOrigin(value); ok {
 					fetched = append(fetched, tracedRecord{offset: offset, origin: origin})
 				}
 			})
 			if len(fetched) > 0 {
-				l.add(topicPartition{t.Topic, t.Partitions[j].Partition}, fetched)
+				t.add(topicPartition{fetchedTopic.Topic, fetchedTopic.Partitions[j].Partition}, fetched)
 			}
 		}
 	}
 }
 
-// add stores a copy of consecutive records.
-func (l *recordTraces) add(p topicPartition, fetched []tracedRecord) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	known := l.records[p]
-	if l.records == nil || known == nil && len(l.records) >= maxTracedPositions {
-		l.records, l.count = map[topicPartition][]tracedRecord{}, 0
+// add stores a copy of consecutive records. They replace those in the same range, which have been fetched again.
+func (t *recordTraces) add(p topicPartition, fetched []tracedRecord) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	known := t.records[p]
+	isOneTooMany := known == nil && len(t.records) >= maxTracedPositions
+	if t.records == nil || isOneTooMany {
+		t.records = map[topicPartition][]tracedRecord{}
+		t.count = 0
 	}
-	from, to := indexOfOffset(known, fetched[0].offset), indexOfOffset(known, fetched[len(fetched)-1].offset+1)
-	l.records[p] = slices.Replace(known, from, to, fetched...)
-	if l.count += len(fetched) - (to - from); l.count > maxTracedRecords {
-		l.shrink()
+
+	from := indexOfOffset(known, fetched[0].offset)
+	to := indexOfOffset(known, fetched[len(fetched)-1].offset+1)
+	t.records[p] = slices.Replace(known, from, to, fetched...)
+	t.count += len(fetched) - (to - from)
+	if t.count > maxTracedRecords {
+		t.shrink()
 	}
 }
 
-// shrink drops the committed records. If that is not enough, it drops every other record of the largest partitions.
-func (l *recordTraces) shrink() {
-	drop := func(p topicPartition, unwanted func(tracedRecord) bool) {
-		kept := slices.Clone(slices.DeleteFunc(l.records[p], unwanted)) // frees the capacity
-		l.count -= len(l.records[p]) - len(kept)
-		if l.records[p] = kept; len(kept) == 0 {
-			delete(l.records, p)
+// shrink drops the committed records. If that is not enough, it drops every other record of the largest partitions. It
+// frees a quarter of the limit, so that it does not run on every fetch. The caller holds mu.
+func (t *recordTraces) shrink() {
+	for p := range t.records {
+		t.drop(p, func(r tracedRecord) bool { return r.committed })
+	}
+
+	for t.count > maxTracedRecords*3/4 {
+		visited := 0
+		everyOther := func(tracedRecord) bool {
+			visited++
+			return visited%2 == 0
 		}
-	}
-	for p := range l.records {
-		drop(p, func(r tracedRecord) bool { return r.committed })
-	}
-	for l.count > maxTracedRecords*3/4 {
-		average, i := l.count/len(l.records), 0
-		for p, records := range l.records {
+
+		average := t.count / len(t.records)
+		for p, records := range t.records {
 			if len(records) >= average {
-				drop(p, func(tracedRecord) bool { i++; return i%2 == 0 })
+				t.drop(p, everyOther)
 			}
 		}
+	}
+}
+
+// drop removes a partition's unwanted records, and copies the others to free the capacity. The caller holds mu.
+func (t *recordTraces) drop(p topicPartition, unwanted func(tracedRecord) bool) {
+	kept := slices.Clone(slices.DeleteFunc(t.records[p], unwanted))
+	t.count -= len(t.records[p]) - len(kept)
+	if len(kept) == 0 {
+		delete(t.records, p)
+	} else {
+		t.records[p] = kept
 	}
 }
 
 // commit records a group's offsets. It returns the origins of the records since its last commit through this sidecar.
-func (l *recordTraces) commit(group string, offsets []committedOffset) (links []tracing.Origin) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (t *recordTraces) commit(group string, offsets []committedOffset) (links []tracing.Origin) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for _, o := range offsets {
 		at := groupPartition{group, o.topicPartition}
-		from, known := l.committed[at]
-		if l.committed == nil || !known && len(l.committed) >= maxTracedPositions {
-			l.committed = map[groupPartition]int64{}
+		from, known := t.committed[at]
+		isOneTooMany := !known && len(t.committed) >= maxTracedPositions
+		if t.committed == nil || isOneTooMany {
+			t.committed = map[groupPartition]int64{}
 		}
-		l.committed[at] = o.offset
-		records := l.records[o.topicPartition]
+		t.committed[at] = o.offset
+		records := t.records[o.topicPartition]
 		for i := indexOfOffset(records, o.offset) - 1; i >= 0 && records[i].offset >= from; i-- {
-			if records[i].committed = true; len(links) < maxCommitLinks && !slices.Contains(links, records[i].origin) {
+			records[i].committed = true
+			if len(links) < maxCommitLinks && !slices.Contains(links, records[i].origin) {
 				links = append(links, records[i].origin)
 			}
 		}

@@ -348,15 +348,16 @@ func (p *Proxy) rewrite(s *slot, frame []byte) ([]byte, error) {
 			// librdkafka never recovers from such a response (librdkafka#5301).
 			return nil, errNoBrokers
 		}
-		p.table.learnBrokers(endpoints, true)
+		p.table.learnBrokers(endpoints, allBrokers)
 	}
+	// Other responses rarely name a new broker, so they are searched for one only if the rewrite fails.
 	rewritten, err := wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
 	if errors.Is(err, wire.ErrUnknownNode) && s.apiKey != keyMetadata {
 		endpoints, endpointsErr := wire.Endpoints(s.apiKey, s.version, frame)
 		if endpointsErr != nil {
 			return nil, err
 		}
-		p.table.learnBrokers(endpoints, false)
+		p.table.learnBrokers(endpoints, someBrokers)
 		rewritten, err = wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
 	}
 	return rewritten, err

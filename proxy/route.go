@@ -324,8 +324,10 @@ func (p *Proxy) mayInvolveOffsetsTopic(h wire.RequestHeader, size int) bool {
 	if p.config.Topic == nil || !topic.Concerns(h.APIKey) || size > wire.MaxDecoded {
 		return false
 	}
+	// Our commands use a special client id to read the upstream cluster's own topic of that name.
 	reads := h.APIKey == keyMetadata || topic.ReadsLog(h.APIKey)
-	return !reads || h.ClientID == nil || *h.ClientID != api.KafkaHistoryClientID
+	readsUpstreamTopic := reads && h.ClientID != nil && *h.ClientID == api.KafkaHistoryClientID
+	return !readsUpstreamTopic
 }
 
 // routeForwarded returns the route of a request that another sidecar has forwarded.
@@ -392,7 +394,7 @@ func inspectAddOffsetsToTxn(p *Proxy, q request) (*route, error) {
 // consumer protocol is served, and report requests from other sidecars. A broker's own configuration goes to that
 // broker, and everything else to any broker.
 func inspectConfigs(p *Proxy, q request) (*route, error) {
-	forCoordinator, hasGroup, needsThisBroker := false, false, false
+	var forCoordinator, hasGroup, needsThisBroker bool
 	classify := func(t kmsg.ConfigResourceType, name string) {
 		hasGroup = hasGroup || api.IsGroupConfig(t)
 		needsThisBroker = needsThisBroker || isBrokerResource(t, name)
@@ -420,8 +422,13 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 			classify(r.ResourceType, r.ResourceName)
 		}
 	}
+	// A sidecar that forwards a group's configuration has already decided that it is for the coordinator.
+	if hasGroup && !forCoordinator {
+		forCoordinator = q.fromPeer || p.servesConsumers(p.table.versionInfo(anyNode).topicIDs)
+	}
+
 	switch {
-	case forCoordinator || hasGroup && (q.fromPeer || p.servesConsumers(p.table.versionInfo(anyNode).topicIDs)):
+	case forCoordinator:
 		return new(route{action: coordinate, reason: reasonGroup}), nil
 	case needsThisBroker:
 		return nil, nil
@@ -432,5 +439,8 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 // isBrokerResource reports whether a config resource belongs to one broker. A broker resource is named by node id, and
 // "" means the cluster-wide defaults.
 func isBrokerResource(t kmsg.ConfigResourceType, name string) bool {
-	return t == kmsg.ConfigResourceTypeBrokerLogger || t == kmsg.ConfigResourceTypeBroker && name != ""
+	if t == kmsg.ConfigResourceTypeBroker {
+		return name != ""
+	}
+	return t == kmsg.ConfigResourceTypeBrokerLogger
 }

@@ -15,17 +15,17 @@ import (
 
 // reportSilence sends the coordinator's silent members to all peers while it is active, until the proxy stops.
 func (p *Proxy) reportSilence() {
-	var term uint64 // the last one whose coordinator knows about this sidecar's members
+	var informedTerm uint64 // the last one whose coordinator knows about this sidecar's members
 	for {
-		b := p.backend()
-		status := b.Coordinator.Status()
+		backend := p.backend()
+		status := backend.Coordinator.Status()
 		var next <-chan time.Time
 		if status.Active {
 			var heard core.Silences
-			if status.Term != term {
-				heard, term = p.clients.silences(time.Now()), status.Term
+			if status.Term != informedTerm {
+				heard, informedTerm = p.clients.silences(time.Now()), status.Term
 			}
-			if silent, active := b.Coordinator.ReportSilence(heard); active {
+			if silent, active := backend.Coordinator.ReportSilence(heard); active {
 				p.peerConns.broadcast(silenceMessage(silent))
 			}
 			next = time.After(coordinator.SilenceInterval)
@@ -33,14 +33,15 @@ func (p *Proxy) reportSilence() {
 		select {
 		case <-next:
 		case <-status.Changed:
-		case <-b.replaced:
-			term = 0
+		case <-backend.replaced:
+			informedTerm = 0
 		case <-p.ctx.Done():
 			return
 		}
 	}
 }
 
+// silenceMessage encodes a PeerSilence message, with a hash and a number of milliseconds for each member.
 func silenceMessage(silences core.Silences) []byte {
 	var frame []byte
 	for member, d := range silences {

@@ -23,8 +23,10 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 		return nil
 	}
 	forced := p.config.Tracer.HasForcedGroups() && slices.ContainsFunc(api.GroupsOf(req), p.config.Tracer.IsForced)
-	span := p.config.Tracer.Request(h.APIKey, parent, api.TraitsOf(req).Heartbeat || topic.ReadsLog(h.APIKey), forced)
-	if p.recordTraces != nil && parent == nil { // also if it is not sampled, so that the next one links only its own
+	frequent := api.TraitsOf(req).Heartbeat || topic.ReadsLog(h.APIKey)
+	span := p.config.Tracer.Request(h.APIKey, parent, frequent, forced)
+	// A commit is recorded even if it is not sampled, so that the next one links only to its own records.
+	if p.recordTraces != nil && parent == nil {
 		for _, origin := range p.recordTraces.commit(p.offsetsOf(req)) {
 			span.LinkTo(origin)
 		}
@@ -32,7 +34,8 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	if !span.Traced() {
 		return span
 	}
-	scratch := attributePool.Get().(*[16]tracing.Attr) // the span copies the attributes
+	// The span copies the attributes, so their array can be reused.
+	scratch := attributePool.Get().(*[16]tracing.Attr)
 	defer attributePool.Put(scratch)
 	attributes := append(scratch[:0],
 		tracing.AttrSystem.String("kafka"),
@@ -80,7 +83,11 @@ var operationTypes = map[int16]string{
 
 // traceData starts the span of a request relayed upstream. body is the part of its body that has been read.
 func (p *Proxy) traceData(h wire.RequestHeader, body []byte) *tracing.Span {
-	span := p.config.Tracer.Request(h.APIKey, nil, true, false)
+	const (
+		frequent = true
+		forced   = false
+	)
+	span := p.config.Tracer.Request(h.APIKey, nil, frequent, forced)
 	if !span.Traced() {
 		return span
 	}

@@ -29,7 +29,8 @@ func (d *gapDetector) observe() (until time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	gap := max(now.Sub(d.observedAt), now.Round(0).Sub(d.observedAt)) // the monotonic clock stops while a machine sleeps
+	// The monotonic clock stops while a machine sleeps, so the wall clock counts too.
+	gap := max(now.Sub(d.observedAt), now.Round(0).Sub(d.observedAt))
 	if !d.observedAt.IsZero() && gap >= minSuspension {
 		d.delayUntil = now.Add(fetchDelayOnResume)
 	}
@@ -42,7 +43,8 @@ func (d *gapDetector) observeFetch(lastOutage time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	until := lastOutage.Add(fetchDelayAfterOutage)
-	if until.After(d.delayUntil) && !d.fetchedAt.IsZero() && lastOutage.Sub(d.fetchedAt) >= minSuspension {
+	followsLongOutage := !d.fetchedAt.IsZero() && lastOutage.Sub(d.fetchedAt) >= minSuspension
+	if followsLongOutage && until.After(d.delayUntil) {
 		d.delayUntil = until
 	}
 	d.fetchedAt = time.Now()
@@ -50,7 +52,8 @@ func (d *gapDetector) observeFetch(lastOutage time.Time) {
 
 // watchForSuspension keeps an idle process from looking suspended, until the proxy stops.
 func (p *Proxy) watchForSuspension() {
-	for tick := time.Tick(suspendCheckInterval); ; {
+	tick := time.Tick(suspendCheckInterval)
+	for {
 		p.gaps.observe()
 		select {
 		case <-tick:
@@ -66,7 +69,8 @@ func (c *conn) delayFetchAfterGap(s *slot) error {
 	if p.config.LastOutage != nil {
 		p.gaps.observeFetch(p.config.LastOutage())
 	}
-	for until := p.gaps.observe(); time.Now().Before(until); {
+	until := p.gaps.observe()
+	for time.Now().Before(until) {
 		if err := c.waitForWork(s, nil, until); err != nil {
 			return err
 		}

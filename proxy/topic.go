@@ -113,7 +113,8 @@ func (c *conn) sendSplit(h wire.RequestHeader, r *route, frame []byte, parts *sp
 	return c.sendToAny(h, r, s, upstreamFrame)
 }
 
-// executeLocal executes the local part of a split request. Partition leaders are chosen from nodes.
+// executeLocal executes the local part of a split request. Partition leaders are chosen from nodes. The caller calls
+// done once it no longer needs the response, whose records use memory that all readers share.
 func (c *conn) executeLocal(s *slot, nodes []int32) (_ kmsg.Response, done func()) {
 	if s.split.access.Denied {
 		return topic.Unauthorized(s.split.local), func() {}
@@ -135,7 +136,8 @@ func (c *conn) respondLocal(s *slot, remote kmsg.Response) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
-	if tcp, ok := socketOf(c.client); ok && s.apiKey == keyFetch && remote == nil && !c.readsOffsetsTopic {
+	isFirstLocalFetch := s.apiKey == keyFetch && remote == nil && !c.readsOffsetsTopic
+	if tcp, ok := socketOf(c.client); ok && isFirstLocalFetch {
 		c.readsOffsetsTopic = true
 		_ = tcp.SetWriteBuffer(topicSendBuffer)
 	}
@@ -173,6 +175,7 @@ func (c *conn) relayMergedFetch(s *slot, total int) error {
 // beginFetch writes the start of a merged Fetch response, and returns how many leading bytes of the upstream's response
 // that replaces. size is the size of the upstream's response.
 func (c *conn) beginFetch(s *slot, prefix []byte, size int) (replaced int, err error) {
+	// The local records get what the upstream's have left of the client's limit.
 	req := s.split.local.(*kmsg.FetchRequest)
 	req.MaxBytes = int32(max(int(req.MaxBytes)-size, 0))
 	localPart, done := c.executeLocal(s, nil)
@@ -182,7 +185,10 @@ func (c *conn) beginFetch(s *slot, prefix []byte, size int) (replaced int, err e
 	if err != nil {
 		return 0, badResponseError(err)
 	}
-	binary.BigEndian.PutUint32(out[start:], uint32(len(out)-start-4+size-replaced))
+	// The size prefix also covers the rest of the upstream's response, which the caller writes.
+	writtenNow := len(out) - start - 4
+	writtenLater := size - replaced
+	binary.BigEndian.PutUint32(out[start:], uint32(writtenNow+writtenLater))
 	c.out = out
 	return replaced, c.flushLocal()
 }
@@ -245,21 +251,28 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 
 // submit passes a request to the local coordinator, or to the offsets topic if it reads the log.
 func (p *Proxy) submit(r *coordinator.Request) {
-	if !topic.ReadsLog(r.Body.Key()) {
-		p.rejectWithoutTopicIDs(r)
-		p.backend().Coordinator.Submit(r)
+	if topic.ReadsLog(r.Body.Key()) {
+		// A fetch may wait for records, which must not block the peer's other requests.
+		p.running.Go(func() { p.readLogForPeer(r) })
 		return
 	}
-	p.running.Go(func() {
-		response, done := r.Body.ResponseKind(), func() {}
-		defer func() {
-			if recovered := recover(); recovered != nil {
-				p.logger.Error("panic while serving a forwarded request",
-					"panic", recovered, "stack", string(debug.Stack()))
-			}
-			r.Done(response, nil)
-			done()
-		}()
-		response, done = p.config.Topic.AnswerPeer(p.ctx, r.Body)
-	})
+
+	p.rejectWithoutTopicIDs(r)
+	p.backend().Coordinator.Submit(r)
+}
+
+// readLogForPeer serves a forwarded read of the offsets topic. After a panic, the peer gets an empty response.
+func (p *Proxy) readLogForPeer(r *coordinator.Request) {
+	response := r.Body.ResponseKind()
+	freeRecords := func() {}
+	defer func() {
+		if recovered := recover(); recovered != nil {
+			p.logger.Error("panic while serving a forwarded request",
+				"panic", recovered, "stack", string(debug.Stack()))
+		}
+		r.Done(response, nil)
+		freeRecords()
+	}()
+
+	response, freeRecords = p.config.Topic.AnswerPeer(p.ctx, r.Body)
 }

@@ -63,10 +63,13 @@ func (p *Proxy) rememberTopics(frame []byte) {
 
 // describedTopic looks up a topic in the upstream client's metadata.
 func (p *Proxy) describedTopic(requested kmsg.MetadataRequestTopic) (t wire.ListedTopic, known bool) {
-	if !quirks.AsksByID(&requested) {
+	if quirks.AsksByID(&requested) {
+		t.Name, known = p.upstream.TopicName(requested.TopicID)
+		if !known {
+			return t, false
+		}
+	} else {
 		t.Name = *requested.Topic
-	} else if t.Name, known = p.upstream.TopicName(requested.TopicID); !known {
-		return t, false
 	}
 	t.ID, t.Partitions, known = p.upstream.Topic(t.Name)
 	return t, known
@@ -80,7 +83,8 @@ func (t *brokerTable) rememberUsed(names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	changed := false
-	if len(t.usedTopics) >= maxUsedTopics { // the upstream client forgets a topic after an hour without use
+	// A full table keeps what the upstream client still knows, which forgets a topic after an hour without use.
+	if len(t.usedTopics) >= maxUsedTopics {
 		recent := t.proxy.upstream.TopicNames()
 		slices.Sort(recent)
 		changed = t.filterUsedTopics(func(name string) bool {
@@ -90,11 +94,13 @@ func (t *brokerTable) rememberUsed(names []string) {
 	}
 	for _, name := range names {
 		old, stored := t.usedTopics[name]
-		switch current, known := t.proxy.describedTopic(kmsg.MetadataRequestTopic{Topic: &name}); {
+		current, known := t.proxy.describedTopic(kmsg.MetadataRequestTopic{Topic: &name})
+		fits := stored || len(t.usedTopics) < maxUsedTopics
+		switch {
 		case !known && stored:
 			delete(t.usedTopics, name)
 			changed = true
-		case known && current != old && (stored || len(t.usedTopics) < maxUsedTopics):
+		case known && current != old && fits:
 			t.usedTopics[name] = current
 			changed = true
 		}
@@ -141,6 +147,7 @@ type topicCache struct {
 	complete bool // they include a list of all topics
 }
 
+// load parses the stored topics on first use. The used topics take precedence over the list of all topics.
 func (c *topicCache) load() {
 	if c.byName != nil {
 		return
@@ -170,7 +177,8 @@ func (c *topicCache) find(requested kmsg.MetadataRequestTopic) (t wire.ListedTop
 	if t, known = c.table.proxy.describedTopic(requested); known {
 		return t, true
 	}
-	if c.load(); quirks.AsksByID(&requested) {
+	c.load()
+	if quirks.AsksByID(&requested) {
 		t, known = c.byID[requested.TopicID]
 	} else {
 		t, known = c.byName[*requested.Topic]
@@ -197,10 +205,12 @@ func (c *topicCache) describe(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 	return resp, state
 }
 
+// describeAll adds all topics to resp. It needs a whole list, because pattern subscribers drop any topic that is missing.
 func (c *topicCache) describeAll(resp *kmsg.MetadataResponse) (kmsg.Response, cacheState) {
 	p := c.table.proxy
 	// The list is maintained only if the local offsets topic is served.
-	if c.load(); !c.complete || p.config.Topic == nil {
+	c.load()
+	if !c.complete || p.config.Topic == nil {
 		return nil, cacheMiss
 	}
 	for _, name := range p.upstream.TopicNames() {
@@ -267,6 +277,7 @@ func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheStat
 		}
 		return (&topicCache{table: t}).describe(req, resp)
 	case *kmsg.DescribeClusterRequest:
+		// Type 1 asks for the brokers. The controllers are not cached (KIP-919).
 		if req.EndpointType > 1 {
 			break
 		}

@@ -23,10 +23,12 @@ const (
 // rememberList caches and persists the list of all topics.
 func (t *brokerTable) rememberList(all []wire.ListedTopic) {
 	slices.SortFunc(all, func(a, b wire.ListedTopic) int { return strings.Compare(a.Name, b.Name) })
-	raw, withoutIDs := []byte{}, []byte{} // not nil, which would mean no list
+	// Even a cluster without topics has a list, whereas nil would mean that there is none.
+	raw, withoutIDs := []byte{}, []byte{}
 	for _, entry := range all {
 		raw = fmt.Appendf(raw, topicLineFormat, entry.Name, entry.ID, entry.Partitions, entry.Internal)
 		if len(raw) > maxTopicListBytes {
+			// parseTopics rejects this line, so that no partial list is ever served.
 			raw = []byte("too many\n")
 			break
 		}
@@ -36,7 +38,8 @@ func (t *brokerTable) rememberList(all []wire.ListedTopic) {
 	defer t.mu.Unlock()
 	t.pruneUsed(all)
 	// Ignore a list that only lacks the ids, because clients with and without topic ids may alternate.
-	if t.topicList == nil || !bytes.Equal(raw, t.topicList) && !bytes.Equal(raw, t.topicListWithoutIDs) {
+	isUnchanged := bytes.Equal(raw, t.topicList) || bytes.Equal(raw, t.topicListWithoutIDs)
+	if t.topicList == nil || !isUnchanged {
 		t.topicList, t.topicListWithoutIDs = raw, withoutIDs
 		t.save(topicListKey, raw)
 	}
@@ -46,7 +49,8 @@ func (t *brokerTable) rememberList(all []wire.ListedTopic) {
 func parseTopics(raw []byte) (map[string]wire.ListedTopic, bool) {
 	topics := map[string]wire.ListedTopic{}
 	for line := range strings.Lines(string(raw)) {
-		entry, id := wire.ListedTopic{}, []byte(nil)
+		var entry wire.ListedTopic
+		var id []byte
 		_, err := fmt.Sscanf(line, topicLineFormat, &entry.Name, &id, &entry.Partitions, &entry.Internal)
 		if err != nil {
 			return topics, false
@@ -66,7 +70,8 @@ func (c *conn) markCachedList() {
 // closeCachedListClients disconnects the clients that were served the cached topic list, now that a broker responds.
 // Otherwise they would not refresh it for minutes.
 func (p *Proxy) closeCachedListClients() {
-	if !p.servedCachedList.Swap(false) {
+	anyServed := p.servedCachedList.Swap(false)
+	if !anyServed {
 		return
 	}
 	p.mu.Lock()

@@ -3,10 +3,9 @@ package proxy
 import (
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
 const (
@@ -19,7 +18,8 @@ const (
 func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 	response, err := wire.DecodeResponse(s.apiKey, s.version, frame)
 	if err != nil {
-		return // relay it unchanged
+		// The client still gets the response, unchanged.
+		return
 	}
 	h, request, err := s.decodeRequest()
 	if err != nil {
@@ -35,7 +35,8 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 		}
 	case kerr.GroupAuthorizationFailed.Code, kerr.TransactionalIDAuthorizationFailed.Code:
 		// The client cannot commit offsets at all, and only the coordinator knows how its group is configured.
-		if c.acls == nil { // otherwise the client lacks the ACL, not the sidecar
+		// If ACLs are checked, it is the client that lacks one, and not the sidecar.
+		if c.acls == nil {
 			c.proxy.backend().Coordinator.TransactionDenied(req.Group, c.clientOf(h), req.TransactionalID, code)
 		}
 	}
@@ -60,24 +61,33 @@ func (c *conn) observeEndTxn(s *slot) {
 // The producer can also stall after this connection has closed. The check therefore repeats at growing intervals, and
 // closes the client's unused connections instead: one of them has replaced this one.
 func (c *conn) expectOffsetCommit(req *kmsg.AddOffsetsToTxnRequest, client clientKey, wait time.Duration) {
-	p, producer := c.proxy, producerKey{req.TransactionalID, req.ProducerID}
+	p := c.proxy
+	producer := producerKey{req.TransactionalID, req.ProducerID}
 	time.AfterFunc(wait, func() {
+		// A TxnOffsetCommit or EndTxn removes the entry, and a later AddOffsetsToTxn replaces it.
 		expected, _ := p.expectedCommits.Load(producer)
-		if expected != req || wait > maxOffsetCommitWait || p.ctx.Err() != nil {
+		hasMovedOn := expected != req
+		if hasMovedOn || wait > maxOffsetCommitWait || p.ctx.Err() != nil {
 			p.expectedCommits.CompareAndDelete(producer, req)
 			return
 		}
-		idle := []*conn{c}
-		if c.ctx.Err() != nil {
+
+		var idle []*conn
+		switch {
+		case c.ctx.Err() != nil:
 			idle = p.unusedConns(client)
-		} else if c.inflight.len() > 0 {
+		case c.inflight.len() == 0:
+			idle = []*conn{c}
+		default:
+			// Closing now would fail the requests in flight.
 			c.expectOffsetCommit(req, client, wait)
 			return
 		}
-		for _, c := range idle {
+
+		for _, idleConn := range idle {
 			p.logger.Info("closing an idle connection so that a librdkafka producer finds its coordinator again",
 				"group", req.Group, "transactional_id", req.TransactionalID)
-			c.close()
+			idleConn.close()
 		}
 		c.expectOffsetCommit(req, client, 2*wait)
 	})

@@ -16,9 +16,11 @@ import (
 // is the coordinator's.
 func translateRequest(h wire.RequestHeader, req kmsg.Request, frame []byte) []byte {
 	switch {
-	case h.APIKey == keyOffsetCommit && h.APIVersion == 1: // removed in Kafka 4.0 (KIP-896)
+	case h.APIKey == keyOffsetCommit && h.APIVersion == 1:
+		// Kafka 4.0 has removed this version (KIP-896).
 		req.SetVersion(2)
-	case h.APIKey == keyDeleteGroups && h.APIVersion == 3: // added in Kafka 4.4, for an optional error message
+	case h.APIKey == keyDeleteGroups && h.APIVersion == 3:
+		// Kafka 4.4 has added this version, for an optional error message.
 		req.SetVersion(2)
 	default:
 		return frame
@@ -42,7 +44,8 @@ func translateResponse(s *slot, result outcome) (_ outcome, err error) {
 		return result, nil
 	}
 	if result.response == nil {
-		if result.response, err = wire.DecodeResponse(s.apiKey, executed, result.frame); err != nil {
+		result.response, err = wire.DecodeResponse(s.apiKey, executed, result.frame)
+		if err != nil {
 			return result, err
 		}
 	}

@@ -86,7 +86,9 @@ func (turn *txnTurn) end() {
 	}
 	turn.expiry.Stop()
 	close(turn.ended)
-	if t.open[turn.sender] = slices.Delete(turns, i, i+1); len(turns) == 1 {
+	if len(turns) == 1 {
 		delete(t.open, turn.sender)
+	} else {
+		t.open[turn.sender] = slices.Delete(turns, i, i+1)
 	}
 }

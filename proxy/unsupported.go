@@ -37,7 +37,8 @@ func notCoordinator(req kmsg.Request) kmsg.Response {
 	case *kmsg.EndTxnResponse:
 		resp.ErrorCode = code
 	case *kmsg.AddPartitionsToTxnResponse:
-		if resp.Version >= 4 { // only brokers send that
+		// Only brokers send these versions.
+		if resp.Version >= 4 {
 			return nil
 		}
 		for _, requested := range req.(*kmsg.AddPartitionsToTxnRequest).Topics {

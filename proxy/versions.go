@@ -1,21 +1,25 @@
 package proxy
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
-
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // versions is an inclusive range of API versions.
 type versions struct{ min, max int16 }
 
 func (v versions) has(version int16) bool { return version >= v.min && version <= v.max }
+
+func (v versions) intersect(other versions) versions {
+	return versions{max(v.min, other.min), min(v.max, other.max)}
+}
 
 // maxWithoutTopicIDs is the highest OffsetCommit and OffsetFetch version that uses topic names. v10 needs topic ids,
 // which require Metadata v10 on the brokers (KIP-848, KIP-516).
@@ -69,7 +73,8 @@ func apiVersions(h wire.RequestHeader, frame []byte, info versionInfo) (*kmsg.Ap
 	}
 	req := decoded.(*kmsg.ApiVersionsRequest)
 	resp := req.ResponseKind().(*kmsg.ApiVersionsResponse)
-	if resp.ErrorCode = validateAPIVersions(req, info); resp.ErrorCode != 0 {
+	resp.ErrorCode = validateAPIVersions(req, info)
+	if resp.ErrorCode != 0 {
 		return resp, nil
 	}
 	info.advertiseHeartbeat = info.advertiseHeartbeat || quirks.IsLibrdkafka(req)
@@ -106,9 +111,7 @@ func validateAPIVersions(req *kmsg.ApiVersionsRequest, info versionInfo) int16 {
 }
 
 func apiKeyEntry(key int16, v versions) kmsg.ApiVersionsResponseApiKey {
-	a := kmsg.NewApiVersionsResponseApiKey()
-	a.ApiKey, a.MinVersion, a.MaxVersion = key, v.min, v.max
-	return a
+	return kmsg.ApiVersionsResponseApiKey{ApiKey: key, MinVersion: v.min, MaxVersion: v.max}
 }
 
 // apiKeys returns the API versions to advertise, sorted by key: the upstream's merged with the proxy's own.
@@ -120,63 +123,83 @@ func apiKeys(info versionInfo) []kmsg.ApiVersionsResponseApiKey {
 			upstream[a.ApiKey] = versions{a.MinVersion, a.MaxVersion}
 		}
 	}
+
 	var keys []kmsg.ApiVersionsResponseApiKey
-	for key, v := range upstream {
-		r := routeOf(key)
-		if r.alwaysAdvertised || r.hidden {
+	for key, supported := range upstream {
+		if r := routeOf(key); r.alwaysAdvertised || r.hidden {
 			continue
 		}
-		if newest, ok := wire.MaxRewriteVersion(key); ok {
-			v.max = min(v.max, newest)
-		}
-		if r.versions != nil {
-			v = versions{max(v.min, r.versions.min), min(v.max, r.versions.max)}
-		}
-		if r.maxVersion != 0 {
-			v.max = min(v.max, r.maxVersion)
-		}
-		if info.servesOffsetsTopic && topic.Concerns(key) {
-			v.max = min(v.max, kmsg.RequestForKey(key).MaxVersion())
-		}
-		if key == keyMetadata && info.consumerProtocol && info.noLookupByID {
-			v.max = max(v.max, firstMetadataByID)
-		}
-		if quirks.AdvertisesVersion0(key) {
-			v.min = 0
-		}
-		if v.min <= v.max {
+		if v := info.relayedVersions(key, supported); v.min <= v.max {
 			keys = append(keys, apiKeyEntry(key, v))
 		}
 	}
+
 	for key, r := range routes {
-		hidden := isConsumerProtocolKey(key) && !info.consumerProtocol &&
-			!(info.advertiseHeartbeat && key == keyConsumerHeartbeat)
-		if !r.alwaysAdvertised || hidden {
-			continue
+		if r.alwaysAdvertised && !info.hides(key) {
+			keys = append(keys, apiKeyEntry(key, info.servedVersions(key, upstream)))
 		}
-		v := *r.versions
-		switch key {
-		case keyOffsetCommit, keyOffsetFetch:
-			if !info.topicIDs {
-				v.max = min(v.max, maxWithoutTopicIDs)
-			}
-		case keyFindCoordinator:
-			// Transaction lookups are relayed unchanged, so the upstream must support the version.
-			if u, ok := upstream[key]; ok {
-				v = versions{max(v.min, u.min), min(v.max, u.max)}
-			}
-		}
-		keys = append(keys, apiKeyEntry(key, v))
 	}
-	slices.SortFunc(keys, func(a, b kmsg.ApiVersionsResponseApiKey) int { return int(a.ApiKey) - int(b.ApiKey) })
+
+	slices.SortFunc(keys, func(a, b kmsg.ApiVersionsResponseApiKey) int { return cmp.Compare(a.ApiKey, b.ApiKey) })
 	return keys
+}
+
+// relayedVersions returns the range to advertise for an API of which the upstream supports v. It may be empty.
+func (info versionInfo) relayedVersions(key int16, v versions) versions {
+	// A client must not choose a version that the proxy would have to read or rewrite, and cannot.
+	r := routeOf(key)
+	if newest, ok := wire.MaxRewriteVersion(key); ok {
+		v.max = min(v.max, newest)
+	}
+	if r.versions != nil {
+		v = v.intersect(*r.versions)
+	}
+	if r.maxVersion != 0 {
+		v.max = min(v.max, r.maxVersion)
+	}
+	if info.servesOffsetsTopic && topic.Concerns(key) {
+		v.max = min(v.max, kmsg.RequestForKey(key).MaxVersion())
+	}
+
+	// Some clients need to see versions that the upstream lacks (byname.go, package quirks).
+	if key == keyMetadata && info.consumerProtocol && info.noLookupByID {
+		v.max = max(v.max, firstMetadataByID)
+	}
+	if quirks.AdvertisesVersion0(key) {
+		v.min = 0
+	}
+	return v
+}
+
+// servedVersions returns the range to advertise for an API that the sidecars serve themselves.
+func (info versionInfo) servedVersions(key int16, upstream map[int16]versions) versions {
+	v := *routeOf(key).versions
+	switch key {
+	case keyOffsetCommit, keyOffsetFetch:
+		if !info.topicIDs {
+			v.max = min(v.max, maxWithoutTopicIDs)
+		}
+	case keyFindCoordinator:
+		// Transaction lookups are relayed unchanged, so the upstream must support the version.
+		if supported, ok := upstream[key]; ok {
+			v = v.intersect(supported)
+		}
+	}
+	return v
+}
+
+// hides reports whether an API is left out because the consumer protocol is not served.
+func (info versionInfo) hides(key int16) bool {
+	if key == keyConsumerHeartbeat && info.advertiseHeartbeat {
+		return false
+	}
+	return isConsumerProtocolKey(key) && !info.consumerProtocol
 }
 
 // copyFeatures copies the upstream's features, except hidden ones, into a response of v3 or later.
 func copyFeatures(resp *kmsg.ApiVersionsResponse, info versionInfo) {
-	upstream, hidden := info.upstream, func(name string) bool {
-		return name == consumerFeature && !info.consumerProtocol
-	}
+	upstream := info.upstream
+	hidden := func(name string) bool { return name == consumerFeature && !info.consumerProtocol }
 	for _, f := range upstream.SupportedFeatures {
 		if hidden(f.Name) {
 			continue
