@@ -54,35 +54,6 @@ func (p Permission) String() string {
 // Results records whether the client has each permission.
 type Results map[Permission]bool
 
-// Cache holds the permissions that one login was granted. Denials are not kept, so a new ACL applies at once. The zero
-// value is empty.
-type Cache struct {
-	grants map[Permission]grant
-	bytes  int // never less than the memory of grants
-}
-
-type grant struct {
-	sentAt     time.Time
-	refreshing bool
-}
-
-// Store records the results of a probe that was sent at sentAt. A full cache is cleared.
-func (c *Cache) Store(results Results, sentAt time.Time) {
-	for p, allowed := range results {
-		if !allowed {
-			delete(c.grants, p)
-			continue
-		}
-		if _, known := c.grants[p]; !known {
-			size := entryBytes + len(p.Name) + len(p.group)
-			if c.bytes += size; c.grants == nil || c.bytes > maxCacheBytes {
-				c.grants, c.bytes = map[Permission]grant{}, size
-			}
-		}
-		c.grants[p] = grant{sentAt: sentAt}
-	}
-}
-
 // Check authorizes one request and filters its response.
 type Check struct {
 	Cache  *Cache
@@ -102,68 +73,74 @@ type Check struct {
 }
 
 // Complete reports whether the last result is final: it assumed no permission and met no unknown topic id.
-func (k *Check) Complete() bool { return len(k.missing) == 0 && len(k.unknownIDs) == 0 }
+func (c *Check) Complete() bool { return len(c.missing) == 0 && len(c.unknownIDs) == 0 }
 
 // TooLarge reports whether the last result assumed more than MaxPermissions. Such a request must be rejected.
-func (k *Check) TooLarge() bool { return len(k.missing) > MaxPermissions }
+func (c *Check) TooLarge() bool { return len(c.missing) > MaxPermissions }
 
 // Denial returns the first permission that the client was found to lack, if any.
-func (k *Check) Denial() (Permission, bool) { return k.denial, k.denial.Operation != 0 }
+func (c *Check) Denial() (Permission, bool) { return c.denial, c.denial != Permission{} }
 
-// Probes returns what the upstream must respond to before the check is repeated.
-func (k *Check) Probes() []Probe {
-	missing := k.missing
-	k.missing = nil
+// Probes removes and returns what the upstream must respond to before the check is repeated.
+func (c *Check) Probes() []Probe {
+	missing := c.missing
+	c.missing = nil
 	return probesFor(missing)
 }
 
-// UnknownTopicIDs returns the ids that the caller must look up before the check is repeated.
-func (k *Check) UnknownTopicIDs() [][16]byte {
-	ids := k.unknownIDs
-	k.unknownIDs, k.lookedUp = nil, k.lookedUp || len(ids) > 0
+// UnknownTopicIDs removes and returns the ids that the caller must look up before the check is repeated.
+func (c *Check) UnknownTopicIDs() [][16]byte {
+	ids := c.unknownIDs
+	c.unknownIDs = nil
+	if len(ids) > 0 {
+		c.lookedUp = true
+	}
 	return ids
 }
 
-// Refreshes returns the probes for permissions that were used and will expire soon. Nothing waits for their
+// Refreshes removes and returns the probes for permissions that were used and will expire soon. Nothing waits for their
 // results, which belong in the cache.
-func (k *Check) Refreshes() []Probe {
-	stale := k.stale
-	k.stale = nil
+func (c *Check) Refreshes() []Probe {
+	stale := c.stale
+	c.stale = nil
 	return probesFor(stale)
 }
 
 // Record stores the results of one of the check's probes.
-func (k *Check) Record(results Results) {
-	if k.results == nil {
-		k.results = Results{}
+func (c *Check) Record(results Results) {
+	if c.results == nil {
+		c.results = Results{}
 	}
 	for p, allowed := range results {
-		k.results[p] = allowed
+		c.results[p] = allowed
 	}
 }
 
 // Permission checks a single permission.
-func (k *Check) Permission(p Permission) bool { return k.allows(p) }
+func (c *Check) Permission(p Permission) bool { return c.authorize(p) }
 
-// allows reports whether the client has a permission, or true if that is not known yet.
-func (k *Check) allows(p Permission) bool {
-	if p.Operation == 0 || !isName(p.Name) || !isName(p.group) {
+// authorize reports whether the client has a permission. If that is not known yet, it notes that a probe is needed and
+// returns true, so that one pass finds all the permissions of a request.
+func (c *Check) authorize(p Permission) bool {
+	// What no probe can ask about is denied.
+	if p.Operation == kmsg.ACLOperationUnknown || !isName(p.Name) || !isName(p.group) {
 		return false
 	}
-	k.consulted = true
-	if allowed, known := k.results[p]; known {
-		if !allowed && k.denial.Operation == 0 {
-			k.denial = p
+	c.consulted = true
+
+	if allowed, known := c.results[p]; known {
+		if _, hasDenial := c.Denial(); !allowed && !hasDenial {
+			c.denial = p
 		}
 		return allowed
 	}
-	g, cached := k.Cache.grants[p]
-	switch age := k.Now.Sub(g.sentAt); {
-	case !cached || age >= ExpireAfter:
-		k.missing = append(k.missing, p)
-	case age >= RefreshAfter && !g.refreshing:
-		k.Cache.grants[p] = grant{sentAt: g.sentAt, refreshing: true}
-		k.stale = append(k.stale, p)
+
+	switch c.Cache.stateOf(p, c.Now) {
+	case grantMissing:
+		c.missing = append(c.missing, p)
+	case grantStale:
+		c.Cache.markRefreshing(p)
+		c.stale = append(c.stale, p)
 	}
 	return true
 }
@@ -184,9 +161,9 @@ func onCluster(op kmsg.ACLOperation) Permission {
 }
 
 // operations returns those of ops that the client may perform on a resource, as a bit field (KIP-430).
-func (k *Check) operations(resource kmsg.ACLResourceType, name string, ops ...kmsg.ACLOperation) (bits int32) {
+func (c *Check) operations(resource kmsg.ACLResourceType, name string, ops ...kmsg.ACLOperation) (bits int32) {
 	for _, op := range ops {
-		if k.allows(Permission{Operation: op, Resource: resource, Name: name}) {
+		if c.authorize(Permission{Operation: op, Resource: resource, Name: name}) {
 			bits |= 1 << op
 		}
 	}
@@ -194,30 +171,41 @@ func (k *Check) operations(resource kmsg.ACLResourceType, name string, ops ...km
 }
 
 // topicError returns the error code for an operation on a topic, which is given by name or else by id.
-func (k *Check) topicError(op kmsg.ACLOperation, name string, id [16]byte) int16 {
+func (c *Check) topicError(op kmsg.ACLOperation, name string, id [16]byte) int16 {
 	if name == "" && id != [16]byte{} {
-		var known bool
-		switch name, known = k.Topics.TopicName(id); {
-		case known:
-		case k.lookedUp && k.Topics.IsHidden("", id): // from the sidecar, so the coordinator would reject it too
-			return errTopicDenied
-		case k.lookedUp, len(k.unknownIDs) == maxUnknownIDs:
-			return errUnknownTopicID // do not forward it unchecked: the active sidecar might know the id
-		default:
-			k.unknownIDs = append(k.unknownIDs, id)
-			return 0
+		resolved, known := c.Topics.TopicName(id)
+		if !known {
+			return c.noteUnknownID(id)
 		}
+		name = resolved
 	}
-	if !k.allows(onTopic(op, name)) {
+
+	if !c.authorize(onTopic(op, name)) {
 		return errTopicDenied
 	}
 	return 0
 }
 
-// allowsTopics reports whether the client may perform an operation on all of the topics.
-func (k *Check) allowsTopics(op kmsg.ACLOperation, names []string) bool {
+// noteUnknownID asks the caller to look up a topic id, and returns 0. If it is too late for that, it returns the
+// topic's error code.
+func (c *Check) noteUnknownID(id [16]byte) int16 {
+	switch {
+	case c.lookedUp && c.Topics.IsHidden("", id):
+		// The sidecar may not describe the topic, so the coordinator would reject it too.
+		return errTopicDenied
+	case c.lookedUp || len(c.unknownIDs) == maxUnknownIDs:
+		// The topic must not be forwarded unchecked, because the active sidecar might know its id.
+		return errUnknownTopicID
+	}
+
+	c.unknownIDs = append(c.unknownIDs, id)
+	return 0
+}
+
+// authorizeTopics reports whether the client may perform an operation on all of the topics.
+func (c *Check) authorizeTopics(op kmsg.ACLOperation, names []string) bool {
 	for _, name := range names {
-		if !k.allows(onTopic(op, name)) {
+		if !c.authorize(onTopic(op, name)) {
 			return false
 		}
 	}
@@ -226,9 +214,10 @@ func (k *Check) allowsTopics(op kmsg.ACLOperation, names []string) bool {
 
 // RequireLogin checks an arbitrary permission if the request needed none. Only the broker's response proves that the
 // client has logged in.
-func (k *Check) RequireLogin() {
-	if !k.consulted {
-		k.allows(onCluster(describe))
-		k.consulted = false
+func (c *Check) RequireLogin() {
+	if !c.consulted {
+		c.authorize(onCluster(describe))
+		// This permission is not one of the request's, so a repeated check must ask for it again.
+		c.consulted = false
 	}
 }

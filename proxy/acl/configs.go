@@ -14,17 +14,17 @@ import (
 // them with the sidecar's login.
 
 // planConfigs splits a configuration request into a coordinator part, an upstream part and a denied part.
-func (k *Check) planConfigs(request kmsg.Request, op kmsg.ACLOperation) Plan {
+func (c *Check) planConfigs(request kmsg.Request, op kmsg.ACLOperation) Plan {
 	switch req := request.(type) {
 	case *kmsg.DescribeConfigsRequest:
-		return k.planDescribeConfigs(req, op)
+		return c.planDescribeConfigs(req, op)
 	case *kmsg.AlterConfigsRequest:
-		return k.planAlterConfigs(req, op)
+		return c.planAlterConfigs(req, op)
 	}
-	return k.planIncrementalAlter(request.(*kmsg.IncrementalAlterConfigsRequest), op)
+	return c.planIncrementalAlter(request.(*kmsg.IncrementalAlterConfigsRequest), op)
 }
 
-// planOf returns a plan that omits the parts without resources.
+// planOf returns a plan that omits the parts without resources. An empty request still gets a response: the denied part.
 func planOf(local, upstream kmsg.Request, denied kmsg.Response, nLocal, nUpstream, nDenied int) (plan Plan) {
 	if nLocal > 0 {
 		plan.Allowed = local
@@ -38,7 +38,7 @@ func planOf(local, upstream kmsg.Request, denied kmsg.Response, nLocal, nUpstrea
 	return plan
 }
 
-func (k *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.ACLOperation) Plan {
+func (c *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.ACLOperation) Plan {
 	local, upstream, denied := *req, *req, req.ResponseKind().(*kmsg.DescribeConfigsResponse)
 	local.Resources, upstream.Resources = nil, nil
 	for i, r := range req.Resources {
@@ -47,7 +47,7 @@ func (k *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.AC
 		switch {
 		case !api.IsGroupConfig(r.ResourceType) || isReport:
 			upstream.Resources = append(upstream.Resources, r)
-		case k.allows(onGroup(op, r.ResourceName)):
+		case c.authorize(onGroup(op, r.ResourceName)):
 			local.Resources = append(local.Resources, r)
 		default:
 			denied.Resources = append(denied.Resources, kmsg.DescribeConfigsResponseResource{
@@ -59,14 +59,14 @@ func (k *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.AC
 	return planOf(&local, &upstream, denied, len(local.Resources), len(upstream.Resources), len(denied.Resources))
 }
 
-func (k *Check) planAlterConfigs(req *kmsg.AlterConfigsRequest, op kmsg.ACLOperation) Plan {
+func (c *Check) planAlterConfigs(req *kmsg.AlterConfigsRequest, op kmsg.ACLOperation) Plan {
 	local, upstream, denied := *req, *req, req.ResponseKind().(*kmsg.AlterConfigsResponse)
 	local.Resources, upstream.Resources = nil, nil
 	for _, r := range req.Resources {
 		switch {
 		case !api.IsGroupConfig(r.ResourceType):
 			upstream.Resources = append(upstream.Resources, r)
-		case k.allows(onGroup(op, r.ResourceName)):
+		case c.authorize(onGroup(op, r.ResourceName)):
 			local.Resources = append(local.Resources, r)
 		default:
 			denied.Resources = append(denied.Resources, kmsg.AlterConfigsResponseResource{
@@ -78,7 +78,7 @@ func (k *Check) planAlterConfigs(req *kmsg.AlterConfigsRequest, op kmsg.ACLOpera
 	return planOf(&local, &upstream, denied, len(local.Resources), len(upstream.Resources), len(denied.Resources))
 }
 
-func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, op kmsg.ACLOperation) Plan {
+func (c *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, op kmsg.ACLOperation) Plan {
 	local, upstream, denied := *req, *req, req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 	local.Resources, upstream.Resources = nil, nil
 	for i, r := range req.Resources {
@@ -87,11 +87,11 @@ func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, o
 		switch {
 		case command.Is(&kmsg.IncrementalAlterConfigsRequest{Resources: req.Resources[i : i+1]}):
 			// The coordinator treats the resource as a group, whatever its type.
-			code, text = k.commandError(&r, req.ValidateOnly)
+			code, text = c.commandError(&r, req.ValidateOnly)
 		case !api.IsGroupConfig(r.ResourceType):
 			upstream.Resources = append(upstream.Resources, r)
 			continue
-		case !k.allows(onGroup(op, r.ResourceName)):
+		case !c.authorize(onGroup(op, r.ResourceName)):
 			code = errGroupDenied
 		}
 		if code == 0 {
@@ -108,61 +108,87 @@ func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, o
 }
 
 // hideInDescription removes the topics that the client may not describe from the response to a [command.ControlRequest].
-func (k *Check) hideInDescription(text string) *string {
-	var d group.Description
-	if json.Unmarshal([]byte(text), &d) != nil {
+func (c *Check) hideInDescription(text string) *string {
+	var description group.Description
+	if json.Unmarshal([]byte(text), &description) != nil {
 		return nil
 	}
-	hidden := func(topic string) bool { return topic != "" && !k.allows(onTopic(describe, topic)) }
+	hidden := func(topic string) bool { return topic != "" && !c.authorize(onTopic(describe, topic)) }
 	hiddenPartitions := func(t group.TopicPartitions) bool { return hidden(t.Topic) }
-	d.Causes = nil // they name topics, and no command shows them
-	d.Offsets = slices.DeleteFunc(d.Offsets, func(o group.OffsetDescription) bool { return hidden(o.Topic) })
-	for i := range d.Members {
-		m := &d.Members[i]
+	// The causes name topics, and no command shows them.
+	description.Causes = nil
+	description.Offsets = slices.DeleteFunc(description.Offsets, func(o group.OffsetDescription) bool {
+		return hidden(o.Topic)
+	})
+	for i := range description.Members {
+		m := &description.Members[i]
 		m.Topics = slices.DeleteFunc(m.Topics, hidden)
 		m.Partitions = slices.DeleteFunc(m.Partitions, hiddenPartitions)
 		m.Moving = slices.DeleteFunc(m.Moving, hiddenPartitions)
 	}
-	if c := d.Control; c != nil {
-		c.Pauses = slices.DeleteFunc(c.Pauses, func(p group.Pause) bool { return hidden(p.Topic) })
-		c.Seeks = slices.DeleteFunc(c.Seeks, func(s group.Seek) bool { return hidden(s.Topic) })
+	if control := description.Control; control != nil {
+		control.Pauses = slices.DeleteFunc(control.Pauses, func(p group.Pause) bool { return hidden(p.Topic) })
+		control.Seeks = slices.DeleteFunc(control.Seeks, func(s group.Seek) bool { return hidden(s.Topic) })
 	}
-	if c := d.OffsetCopy; c != nil {
-		c.Pending = slices.DeleteFunc(c.Pending, func(o group.UnmirroredOffset) bool { return hidden(o.Topic) })
+	if mirror := description.OffsetCopy; mirror != nil {
+		hiddenOffset := func(o group.UnmirroredOffset) bool { return hidden(o.Topic) }
+		mirror.Pending = slices.DeleteFunc(mirror.Pending, hiddenOffset)
 	}
-	visible, _ := json.Marshal(d)
+	visible, _ := json.Marshal(description)
 	return new(string(visible))
 }
 
-// commandError returns the error code and message for an operator's command. Asking for a group's owner or state needs
-// Describe. Adopting, handing over, pausing and resuming need Read, with which a client could also remove the group's
-// members. A seek needs what a commit needs.
-func (k *Check) commandError(r *kmsg.IncrementalAlterConfigsRequestResource, validateOnly bool) (int16, *string) {
-	op, topics := describe, []string(nil)
-	for _, c := range r.Configs {
-		var cmd *group.Command
-		switch {
-		case c.Name == command.HomeConfig && validateOnly:
-		case c.Name != command.ControlConfig || c.Value == nil || json.Unmarshal([]byte(*c.Value), &cmd) != nil:
-			op = read
-		case cmd == nil:
-		case cmd.Action == group.PauseAction || cmd.Action == group.ResumeAction:
-			op = read
-		default:
-			op = read
-			for _, t := range cmd.Targets {
-				topics = append(topics, t.Topic)
-			}
+// commandError returns the error code and message for an operator's command, or 0 if the client may give it.
+func (c *Check) commandError(r *kmsg.IncrementalAlterConfigsRequestResource, validateOnly bool) (int16, *string) {
+	groupOp := describe
+	var topics []string
+	for _, config := range r.Configs {
+		asksForOwner := config.Name == command.HomeConfig && validateOnly
+		if asksForOwner {
+			continue
 		}
+
+		op, seekTopics := commandNeeds(config)
+		if op == read {
+			groupOp = read
+		}
+		topics = append(topics, seekTopics...)
 	}
+
 	lacks := func(p Permission) *string { return new("not authorized: your login needs an ACL for " + p.String()) }
-	if p := onGroup(op, r.ResourceName); !k.allows(p) {
+	if p := onGroup(groupOp, r.ResourceName); !c.authorize(p) {
 		return errGroupDenied, lacks(p)
 	}
 	for _, name := range topics {
-		if p := onTopic(read, name); !k.allows(p) {
+		if p := onTopic(read, name); !c.authorize(p) {
 			return errTopicDenied, lacks(p)
 		}
 	}
 	return 0, nil
+}
+
+// commandNeeds returns the operation on the group that a command needs, and the topics on which it needs Read.
+//
+// Asking for a group's state needs Describe. Adopting, handing over, pausing and resuming need Read, with which a
+// client could also remove the group's members. So does a malformed command. A seek needs what a commit needs.
+func commandNeeds(config kmsg.IncrementalAlterConfigsRequestResourceConfig) (op kmsg.ACLOperation, topics []string) {
+	if config.Name != command.ControlConfig || config.Value == nil {
+		return read, nil
+	}
+
+	var cmd *group.Command
+	err := json.Unmarshal([]byte(*config.Value), &cmd)
+	switch {
+	case err != nil:
+		return read, nil
+	case cmd == nil:
+		return describe, nil
+	case cmd.Action == group.PauseAction || cmd.Action == group.ResumeAction:
+		return read, nil
+	}
+
+	for _, target := range cmd.Targets {
+		topics = append(topics, target.Topic)
+	}
+	return read, topics
 }

@@ -76,27 +76,33 @@ func probeKey(p Permission) (_ kmsg.Key, batched bool) {
 func (probe *Probe) add(p Permission) {
 	probe.permissions = append(probe.permissions, p)
 	switch req := probe.Request.(type) {
-	case *kmsg.HeartbeatRequest: // no member has an empty id
+	case *kmsg.HeartbeatRequest:
+		// No member has an empty id, so this keeps no session alive.
 		req.Group, req.Generation = p.Name, -1
-	case *kmsg.OffsetDeleteRequest: // without topics
+	case *kmsg.OffsetDeleteRequest:
+		// It names no topics, so it deletes nothing.
 		req.Group = p.Name
-	case *kmsg.AddOffsetsToTxnRequest: // no producer has this id
+	case *kmsg.AddOffsetsToTxnRequest:
+		// No producer has this id, so no transaction changes.
 		req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = p.Name, p.group, -1, -1
 	case *kmsg.DescribeGroupsRequest:
 		req.Version, req.Groups = 4, append(req.Groups, p.Name)
 	case *kmsg.DescribeConfigsRequest:
-		req.Version, req.Resources = 1, append(req.Resources, kmsg.DescribeConfigsRequestResource{
+		req.Version = 1
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
 			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: p.Name,
 			ConfigNames: []string{"consumer.session.timeout.ms"},
 		})
 	case *kmsg.IncrementalAlterConfigsRequest:
-		req.ValidateOnly, req.Resources = true, append(req.Resources, kmsg.IncrementalAlterConfigsRequestResource{
+		req.ValidateOnly = true
+		req.Resources = append(req.Resources, kmsg.IncrementalAlterConfigsRequestResource{
 			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: p.Name,
 		})
 	case *kmsg.MetadataRequest:
 		req.Version, req.AllowAutoTopicCreation, req.IncludeTopicAuthorizedOperations = 8, false, true
 		if req.Topics == nil {
-			req.Topics = []kmsg.MetadataRequestTopic{} // nil would mean all
+			// A nil list would ask for all topics.
+			req.Topics = []kmsg.MetadataRequestTopic{}
 		}
 		if p.Resource == clusterResource {
 			req.IncludeClusterAuthorizedOperations = true
@@ -114,7 +120,8 @@ func (probe Probe) Interpret(response kmsg.Response) (Results, error) {
 		allowed, err := isGranted(p, response)
 		if errors.Is(err, kerr.IllegalSaslState) {
 			return nil, ErrNotLoggedIn
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, fmt.Errorf("%s request for %v: %w", kmsg.NameForKey(probe.Request.Key()), p, err)
 		}
 		results[p] = allowed
@@ -135,6 +142,7 @@ var (
 	forTopic = []error{nil, kerr.UnknownTopicOrPartition, kerr.LeaderNotAvailable, kerr.InvalidTopicException}
 )
 
+// isGranted finds the result for one permission in the response to its probe.
 func isGranted(p Permission, response kmsg.Response) (bool, error) {
 	switch resp := response.(type) {
 	case *kmsg.HeartbeatResponse:
@@ -169,6 +177,7 @@ func isGranted(p Permission, response kmsg.Response) (bool, error) {
 	return false, errOmitted
 }
 
+// interpret decides a permission from an error code. A code that is neither denied nor among granted is an error.
 func interpret(code, denied int16, granted []error) (bool, error) {
 	switch err := kerr.ErrorForCode(code); {
 	case code == denied:
@@ -189,9 +198,11 @@ func interpretConfig(code int16) (bool, error) {
 	return code == 0, nil
 }
 
+// interpretMetadata decides a permission on the cluster or a topic from the authorized operations (KIP-430).
 func interpretMetadata(p Permission, resp *kmsg.MetadataResponse) (bool, error) {
 	if p.Resource == clusterResource {
-		if len(resp.Brokers) == 0 { // the response has no field for the error code
+		// The response has no field for an error code, so a rejection shows only as an empty list of brokers.
+		if len(resp.Brokers) == 0 {
 			return false, ErrNotLoggedIn
 		}
 		return resp.AuthorizedOperations&(1<<p.Operation) != 0, nil
@@ -204,7 +215,8 @@ func interpretMetadata(p Permission, resp *kmsg.MetadataResponse) (bool, error) 
 		visible, err := interpret(t.ErrorCode, errTopicDenied, forTopic)
 		// Creating a topic that exists does nothing, so it needs no permission.
 		needless := p.Operation == create && t.ErrorCode == 0
-		return visible && (p.Operation == describe || needless || t.AuthorizedOperations&(1<<p.Operation) != 0), err
+		isListed := t.AuthorizedOperations&(1<<p.Operation) != 0
+		return visible && (p.Operation == describe || needless || isListed), err
 	}
 	return false, errOmitted
 }

@@ -26,37 +26,42 @@ func (p Plan) Unchanged() bool { return p.Denied == nil && p.Upstream == nil && 
 func deny(req kmsg.Request, code int16) Plan { return Plan{Denied: api.ErrorResponse(req, code)} }
 
 // Request returns the plan for a request, which it does not change.
-func (k *Check) Request(req kmsg.Request) Plan {
-	plan := k.plan(req)
-	k.RequireLogin()
+func (c *Check) Request(req kmsg.Request) Plan {
+	plan := c.plan(req)
+	c.RequireLogin()
 	return plan
 }
 
 // plan checks the transactional id, then the groups, then the topics, as Kafka does.
-func (k *Check) plan(request kmsg.Request) Plan {
+func (c *Check) plan(request kmsg.Request) Plan {
 	need := api.ACLOf(request)
 	switch req := request.(type) {
 	case *kmsg.FindCoordinatorRequest:
 		if req.CoordinatorType != 0 {
-			return Plan{Allowed: req} // the proxy rejects other coordinator types
+			// The proxy rejects the other coordinator types anyway.
+			return Plan{Allowed: req}
 		}
-		k.consulted = k.consulted || req.Version < 4 || len(req.CoordinatorKeys) > 0 // Response will check the groups
+		// Response will check the groups, which proves the login without a probe from RequireLogin.
+		if namesGroup := req.Version < 4 || len(req.CoordinatorKeys) > 0; namesGroup {
+			c.consulted = true
+		}
 		return Plan{Allowed: req, FilterResponse: true}
 	case *kmsg.ListGroupsRequest:
-		return Plan{Allowed: req, FilterResponse: !k.allows(onCluster(describe))}
+		return Plan{Allowed: req, FilterResponse: !c.authorize(onCluster(describe))}
 	case *kmsg.DescribeConfigsRequest, *kmsg.AlterConfigsRequest, *kmsg.IncrementalAlterConfigsRequest:
-		return k.planConfigs(req, need.Group)
+		return c.planConfigs(req, need.Group)
 	case *kmsg.TxnOffsetCommitRequest:
-		if code := k.transactionError(need, req.TransactionalID, req.Group); code != 0 {
+		if code := c.transactionError(need, req.TransactionalID, req.Group); code != 0 {
 			return deny(req, code)
 		}
 	}
-	if need.Group == 0 {
+	// A request for which the table lists no permission is denied, so that none is let through by omission.
+	if need.Group == kmsg.ACLOperationUnknown {
 		return deny(request, errGroupDenied)
 	}
-	plan := k.planGroups(request, need.Group)
-	if plan.Allowed != nil && need.Topics != 0 {
-		k.planTopics(&plan, need.Topics)
+	plan := c.planGroups(request, need.Group)
+	if plan.Allowed != nil && need.Topics != kmsg.ACLOperationUnknown {
+		c.planTopics(&plan, need.Topics)
 	}
 	if req, ok := plan.Allowed.(*kmsg.DescribeGroupsRequest); ok {
 		plan.FilterResponse = req.IncludeAuthorizedOperations
@@ -65,31 +70,31 @@ func (k *Check) plan(request kmsg.Request) Plan {
 }
 
 // AddOffsetsToTxn reports whether the client may send req. It needs the same permissions as the commit that follows.
-func (k *Check) AddOffsetsToTxn(req *kmsg.AddOffsetsToTxnRequest) bool {
-	return k.transactionError(api.ACLOf(new(kmsg.TxnOffsetCommitRequest)), req.TransactionalID, req.Group) == 0
+func (c *Check) AddOffsetsToTxn(req *kmsg.AddOffsetsToTxnRequest) bool {
+	return c.transactionError(api.ACLOf(new(kmsg.TxnOffsetCommitRequest)), req.TransactionalID, req.Group) == 0
 }
 
-func (k *Check) transactionError(need api.ACL, transactionalID, group string) int16 {
+func (c *Check) transactionError(need api.ACL, transactionalID, group string) int16 {
 	switch {
-	case transactionalID == "", !k.allows(Permission{need.TransactionalID, txnResource, transactionalID, group}):
+	case transactionalID == "", !c.authorize(Permission{need.TransactionalID, txnResource, transactionalID, group}):
 		return errTxnDenied
-	case !k.allows(onGroup(need.Group, group)):
+	case !c.authorize(onGroup(need.Group, group)):
 		return errGroupDenied
 	}
 	return 0
 }
 
 // planGroups divides a request between the groups that the client may use and the others.
-func (k *Check) planGroups(req kmsg.Request, op kmsg.ACLOperation) Plan {
+func (c *Check) planGroups(req kmsg.Request, op kmsg.ACLOperation) Plan {
 	if id, single := api.SingleGroup(req); single {
-		if !k.allows(onGroup(op, id)) {
+		if !c.authorize(onGroup(op, id)) {
 			return deny(req, errGroupDenied)
 		}
 		return Plan{Allowed: req}
 	}
 	ids, denied := api.GroupsOf(req), map[string]bool{}
 	for _, id := range ids {
-		if !k.allows(onGroup(op, id)) {
+		if !c.authorize(onGroup(op, id)) {
 			denied[id] = true
 		}
 	}
@@ -104,45 +109,51 @@ func (k *Check) planGroups(req kmsg.Request, op kmsg.ACLOperation) Plan {
 }
 
 // planTopics checks the topics of plan.Allowed.
-func (k *Check) planTopics(plan *Plan, op kmsg.ACLOperation) {
+func (c *Check) planTopics(plan *Plan, op kmsg.ACLOperation) {
 	switch req := plan.Allowed.(type) {
 	case *kmsg.OffsetCommitRequest:
-		*plan = k.planCommit(req, op)
+		*plan = c.planCommit(req, op)
 	case *kmsg.TxnOffsetCommitRequest:
-		*plan = k.planTxnCommit(req, op)
+		*plan = c.planTxnCommit(req, op)
 	case *kmsg.OffsetDeleteRequest:
-		*plan = k.planOffsetDelete(req, op)
+		*plan = c.planOffsetDelete(req, op)
 	case *kmsg.AlterShareGroupOffsetsRequest:
-		*plan = k.planAlterShareOffsets(req, op)
+		*plan = c.planAlterShareOffsets(req, op)
 	case *kmsg.DeleteShareGroupOffsetsRequest:
-		*plan = k.planDeleteShareOffsets(req, op)
+		*plan = c.planDeleteShareOffsets(req, op)
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		plan.FilterResponse = true // the member may have a pattern, which is resolved with the sidecar's ACLs
-		if !k.allowsTopics(op, req.SubscribedTopicNames) {
+		// The member may have a pattern, which is resolved with the sidecar's ACLs.
+		plan.FilterResponse = true
+		if !c.authorizeTopics(op, req.SubscribedTopicNames) {
 			*plan = deny(req, errTopicDenied)
 		}
 	case *kmsg.ShareGroupHeartbeatRequest:
-		if !k.allowsTopics(op, req.SubscribedTopicNames) {
+		if !c.authorizeTopics(op, req.SubscribedTopicNames) {
 			*plan = deny(req, errTopicDenied)
 		}
 	case *kmsg.StreamsGroupHeartbeatRequest:
-		if req.Topology != nil && !k.allowsTopology(op, req.Topology) {
+		if req.Topology != nil && !c.authorizeTopology(op, req.Topology) {
 			*plan = deny(req, errTopicDenied)
 		}
-	default: // it only reads, and the topics are checked in the response
+	default:
+		// The request only reads, so its topics are checked in the response.
 		plan.FilterResponse = true
 	}
 }
 
-// allowsTopology reports whether the client may use the topics of a streams group.
+// authorizeTopology reports whether the client may use the topics of a streams group.
 //
 // Unlike Kafka: a member that may not create a missing internal topic is rejected, instead of waiting for the topic.
 // The broker would create it with the permissions of the sidecar, which relays the heartbeat.
-func (k *Check) allowsTopology(op kmsg.ACLOperation, topology *kmsg.StreamsGroupHeartbeatRequestTopology) bool {
+func (c *Check) authorizeTopology(op kmsg.ACLOperation, topology *kmsg.StreamsGroupHeartbeatRequestTopology) bool {
 	for _, s := range topology.Subtopologies {
 		internal := topicNames(s.RepartitionSourceTopics, s.StateChangelogTopics)
-		if !k.allowsTopics(op, slices.Concat(s.SourceTopics, s.RepartitionSinkTopics, internal)) ||
-			!k.allowsTopics(create, internal) && !k.allows(onCluster(create)) {
+		if !c.authorizeTopics(op, slices.Concat(s.SourceTopics, s.RepartitionSinkTopics, internal)) {
+			return false
+		}
+
+		// Create on the cluster covers all topics.
+		if !c.authorizeTopics(create, internal) && !c.authorize(onCluster(create)) {
 			return false
 		}
 	}
@@ -167,10 +178,11 @@ func without[T any](all []T, denied func(*T) bool) []T {
 	return all
 }
 
-func (k *Check) planCommit(req *kmsg.OffsetCommitRequest, op kmsg.ACLOperation) Plan {
+// planCommit divides a commit by topic: as in Kafka, the allowed topics are committed even if others are denied.
+func (c *Check) planCommit(req *kmsg.OffsetCommitRequest, op kmsg.ACLOperation) Plan {
 	var denied []kmsg.OffsetCommitResponseTopic
 	topics := without(req.Topics, func(t *kmsg.OffsetCommitRequestTopic) bool {
-		code := k.topicError(op, t.Topic, t.TopicID)
+		code := c.topicError(op, t.Topic, t.TopicID)
 		if code != 0 {
 			one := &kmsg.OffsetCommitRequest{Topics: []kmsg.OffsetCommitRequestTopic{*t}}
 			denied = append(denied, api.ErrorResponse(one, code).(*kmsg.OffsetCommitResponse).Topics...)
@@ -181,16 +193,18 @@ func (k *Check) planCommit(req *kmsg.OffsetCommitRequest, op kmsg.ACLOperation) 
 		return Plan{Allowed: req}
 	}
 	plan, rest := Plan{Denied: &kmsg.OffsetCommitResponse{Version: req.Version, Topics: denied}}, *req
-	if rest.Topics = topics; len(topics) > 0 {
+	rest.Topics = topics
+	if len(topics) > 0 {
 		plan.Allowed = &rest
 	}
 	return plan
 }
 
-func (k *Check) planTxnCommit(req *kmsg.TxnOffsetCommitRequest, op kmsg.ACLOperation) Plan {
+// planTxnCommit is planCommit for a commit in a transaction.
+func (c *Check) planTxnCommit(req *kmsg.TxnOffsetCommitRequest, op kmsg.ACLOperation) Plan {
 	var denied []kmsg.TxnOffsetCommitResponseTopic
 	topics := without(req.Topics, func(t *kmsg.TxnOffsetCommitRequestTopic) bool {
-		code := k.topicError(op, t.Topic, t.TopicID)
+		code := c.topicError(op, t.Topic, t.TopicID)
 		if code != 0 {
 			one := &kmsg.TxnOffsetCommitRequest{Topics: []kmsg.TxnOffsetCommitRequestTopic{*t}}
 			denied = append(denied, api.ErrorResponse(one, code).(*kmsg.TxnOffsetCommitResponse).Topics...)
@@ -201,17 +215,18 @@ func (k *Check) planTxnCommit(req *kmsg.TxnOffsetCommitRequest, op kmsg.ACLOpera
 		return Plan{Allowed: req}
 	}
 	plan, rest := Plan{Denied: &kmsg.TxnOffsetCommitResponse{Version: req.Version, Topics: denied}}, *req
-	if rest.Topics = topics; len(topics) > 0 {
+	rest.Topics = topics
+	if len(topics) > 0 {
 		plan.Allowed = &rest
 	}
 	return plan
 }
 
 // planOffsetDelete passes the request on even if all topics are denied: a group error takes precedence.
-func (k *Check) planOffsetDelete(req *kmsg.OffsetDeleteRequest, op kmsg.ACLOperation) Plan {
+func (c *Check) planOffsetDelete(req *kmsg.OffsetDeleteRequest, op kmsg.ACLOperation) Plan {
 	denied, rest := req.ResponseKind().(*kmsg.OffsetDeleteResponse), *req
 	rest.Topics = without(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool {
-		if k.allows(onTopic(op, t.Topic)) {
+		if c.authorize(onTopic(op, t.Topic)) {
 			return false
 		}
 		out := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
@@ -228,10 +243,10 @@ func (k *Check) planOffsetDelete(req *kmsg.OffsetDeleteRequest, op kmsg.ACLOpera
 	return Plan{Allowed: &rest, Denied: denied}
 }
 
-func (k *Check) planAlterShareOffsets(req *kmsg.AlterShareGroupOffsetsRequest, op kmsg.ACLOperation) Plan {
+func (c *Check) planAlterShareOffsets(req *kmsg.AlterShareGroupOffsetsRequest, op kmsg.ACLOperation) Plan {
 	denied, rest := req.ResponseKind().(*kmsg.AlterShareGroupOffsetsResponse), *req
 	rest.Topics = without(req.Topics, func(t *kmsg.AlterShareGroupOffsetsRequestTopic) bool {
-		if k.allows(onTopic(op, t.Topic)) {
+		if c.authorize(onTopic(op, t.Topic)) {
 			return false
 		}
 		out := kmsg.AlterShareGroupOffsetsResponseTopic{Topic: t.Topic}
@@ -249,10 +264,10 @@ func (k *Check) planAlterShareOffsets(req *kmsg.AlterShareGroupOffsetsRequest, o
 	return Plan{Allowed: &rest, Denied: denied}
 }
 
-func (k *Check) planDeleteShareOffsets(req *kmsg.DeleteShareGroupOffsetsRequest, op kmsg.ACLOperation) Plan {
+func (c *Check) planDeleteShareOffsets(req *kmsg.DeleteShareGroupOffsetsRequest, op kmsg.ACLOperation) Plan {
 	denied, rest := req.ResponseKind().(*kmsg.DeleteShareGroupOffsetsResponse), *req
 	rest.Topics = without(req.Topics, func(t *kmsg.DeleteShareGroupOffsetsRequestTopic) bool {
-		if k.allows(onTopic(op, t.Topic)) {
+		if c.authorize(onTopic(op, t.Topic)) {
 			return false
 		}
 		denied.Topics = append(denied.Topics, kmsg.DeleteShareGroupOffsetsResponseTopic{

@@ -12,70 +12,66 @@ const hiddenTopics = "The group has described topic(s) that the client is not au
 
 // Response removes from the response to req what the client may not see. If the check is not complete afterwards, it
 // must be repeated with a new copy of the response.
-func (k *Check) Response(req kmsg.Request, response kmsg.Response) {
+func (c *Check) Response(req kmsg.Request, response kmsg.Response) {
 	need := api.ACLOf(req)
 	switch resp := response.(type) {
 	case *kmsg.FindCoordinatorResponse:
-		k.hideCoordinators(req.(*kmsg.FindCoordinatorRequest), resp)
+		c.hideCoordinators(req.(*kmsg.FindCoordinatorRequest), resp)
 	case *kmsg.ListGroupsResponse:
 		resp.Groups = slices.DeleteFunc(resp.Groups, func(g kmsg.ListGroupsResponseGroup) bool {
-			return !k.allows(onGroup(need.Group, g.Group))
+			return !c.authorize(onGroup(need.Group, g.Group))
 		})
 	case *kmsg.OffsetFetchResponse:
-		k.hideOffsets(req.(*kmsg.OffsetFetchRequest), resp, need.Topics)
+		c.hideOffsets(req.(*kmsg.OffsetFetchRequest), resp, need.Topics)
 	case *kmsg.DescribeShareGroupOffsetsResponse:
-		k.hideShareOffsets(req.(*kmsg.DescribeShareGroupOffsetsRequest), resp, need.Topics)
+		c.hideShareOffsets(req.(*kmsg.DescribeShareGroupOffsetsRequest), resp, need.Topics)
 	case *kmsg.ConsumerGroupHeartbeatResponse:
 		// Unlike Kafka: a pattern matches the topics that the sidecar may describe. Those that the member may not
 		// describe are hidden. The coordinator repeats the assignment, so a new ACL takes effect.
 		if a := resp.Assignment; a != nil {
 			a.Topics = slices.DeleteFunc(a.Topics, func(t kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic) bool {
-				return k.topicError(need.Topics, "", t.TopicID) == errTopicDenied
+				return c.topicError(need.Topics, "", t.TopicID) == errTopicDenied
 			})
 		}
 	case *kmsg.IncrementalAlterConfigsResponse:
 		for i := range resp.Resources {
 			if r := &resp.Resources[i]; r.ErrorCode == 0 && r.ErrorMessage != nil {
-				r.ErrorMessage = k.hideInDescription(*r.ErrorMessage)
+				r.ErrorMessage = c.hideInDescription(*r.ErrorMessage)
 			}
 		}
 	case *kmsg.DescribeGroupsResponse:
 		for i := range resp.Groups {
 			g := &resp.Groups[i]
-			k.setOperations(&g.AuthorizedOperations, g.Group, g.ErrorCode == 0)
+			if g.ErrorCode == 0 {
+				g.AuthorizedOperations = c.groupOperations(g.Group)
+			}
 		}
 	case *kmsg.ConsumerGroupDescribeResponse:
-		k.hideConsumerGroups(req.(*kmsg.ConsumerGroupDescribeRequest), resp, need.Topics)
+		c.hideConsumerGroups(req.(*kmsg.ConsumerGroupDescribeRequest), resp, need.Topics)
 	case *kmsg.ShareGroupDescribeResponse:
-		k.hideShareGroups(req.(*kmsg.ShareGroupDescribeRequest), resp, need.Topics)
+		c.hideShareGroups(req.(*kmsg.ShareGroupDescribeRequest), resp, need.Topics)
 	case *kmsg.StreamsGroupDescribeResponse:
-		k.hideStreamsGroups(req.(*kmsg.StreamsGroupDescribeRequest), resp, need.Topics)
+		c.hideStreamsGroups(req.(*kmsg.StreamsGroupDescribeRequest), resp, need.Topics)
 	}
 }
 
-// setOperations replaces a group's authorized operations with the client's, if the response has them.
-func (k *Check) setOperations(field *int32, group string, included bool) {
-	if included {
-		*field = k.operations(groupResource, group, read, remove, describe, describeConfigs, alterConfigs)
-	}
-}
-
-func (k *Check) hideCoordinators(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
-	if req.Version < 4 && !k.allows(onGroup(describe, req.CoordinatorKey)) {
+// hideCoordinators replaces with an error the coordinator of each group that the client may not describe.
+func (c *Check) hideCoordinators(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
+	if req.Version < 4 && !c.authorize(onGroup(describe, req.CoordinatorKey)) {
 		resp.NodeID, resp.Host, resp.Port = -1, "", -1
 		resp.ErrorCode, resp.ErrorMessage = errGroupDenied, message(errGroupDenied)
 	}
 	for i := range resp.Coordinators {
-		if c := &resp.Coordinators[i]; !k.allows(onGroup(describe, c.Key)) {
-			c.NodeID, c.Host, c.Port, c.ErrorCode = -1, "", -1, errGroupDenied
+		if found := &resp.Coordinators[i]; !c.authorize(onGroup(describe, found.Key)) {
+			found.NodeID, found.Host, found.Port, found.ErrorCode = -1, "", -1, errGroupDenied
 		}
 	}
 }
 
 // hideOffsets omits hidden topics if the request is for all topics, and otherwise replaces their offsets with errors.
-func (k *Check) hideOffsets(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse, op kmsg.ACLOperation) {
+func (c *Check) hideOffsets(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse, op kmsg.ACLOperation) {
 	resp.Topics = without(resp.Topics, func(t *kmsg.OffsetFetchResponseTopic) bool {
-		if k.allows(onTopic(op, t.Topic)) {
+		if c.authorize(onTopic(op, t.Topic)) {
 			return false
 		}
 		for i, p := range t.Partitions {
@@ -92,7 +88,7 @@ func (k *Check) hideOffsets(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetch
 	for i := range resp.Groups {
 		g := &resp.Groups[i]
 		g.Topics = without(g.Topics, func(t *kmsg.OffsetFetchResponseGroupTopic) bool {
-			code := k.topicError(op, t.Topic, t.TopicID)
+			code := c.topicError(op, t.Topic, t.TopicID)
 			if code == 0 {
 				return false
 			}
@@ -107,7 +103,7 @@ func (k *Check) hideOffsets(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetch
 }
 
 // hideShareOffsets is hideOffsets for share groups.
-func (k *Check) hideShareOffsets(
+func (c *Check) hideShareOffsets(
 	req *kmsg.DescribeShareGroupOffsetsRequest, resp *kmsg.DescribeShareGroupOffsetsResponse, op kmsg.ACLOperation,
 ) {
 	allTopics := map[string]bool{}
@@ -117,7 +113,7 @@ func (k *Check) hideShareOffsets(
 	for i := range resp.Groups {
 		g := &resp.Groups[i]
 		g.Topics = without(g.Topics, func(t *kmsg.DescribeShareGroupOffsetsResponseGroupTopic) bool {
-			if k.allows(onTopic(op, t.Topic)) {
+			if c.authorize(onTopic(op, t.Topic)) {
 				return false
 			}
 			t.TopicID = [16]byte{}
@@ -132,7 +128,8 @@ func (k *Check) hideShareOffsets(
 	}
 }
 
-func (k *Check) hideConsumerGroups(
+// hideConsumerGroups replaces with an error each group whose assignments the client may not see.
+func (c *Check) hideConsumerGroups(
 	req *kmsg.ConsumerGroupDescribeRequest, resp *kmsg.ConsumerGroupDescribeResponse, op kmsg.ACLOperation,
 ) {
 	for i := range resp.Groups {
@@ -140,33 +137,40 @@ func (k *Check) hideConsumerGroups(
 		visible := true
 		for j := range g.Members {
 			m := &g.Members[j]
-			visible = visible && k.showAssignment(m, &m.Assignment, op) && k.showAssignment(m, &m.TargetAssignment, op)
+			visible = visible && c.showAssignment(m, &m.Assignment, op) && c.showAssignment(m, &m.TargetAssignment, op)
 		}
 		if !visible {
 			hidden := kmsg.NewConsumerGroupDescribeResponseGroup()
 			hidden.Group, hidden.ErrorCode, hidden.ErrorMessage = g.Group, errTopicDenied, new(hiddenTopics)
 			*g = hidden
 		}
-		k.setOperations(&g.AuthorizedOperations, g.Group, req.IncludeAuthorizedOperations && g.ErrorCode == 0)
+		if req.IncludeAuthorizedOperations && g.ErrorCode == 0 {
+			g.AuthorizedOperations = c.groupOperations(g.Group)
+		}
 	}
 }
 
 // showAssignment reports whether the client may see an assignment. It first removes the hidden topics that only the
 // member's pattern matches, as long as others remain: Kafka would not have assigned them to a member like this client.
-func (k *Check) showAssignment(
+func (c *Check) showAssignment(
 	m *kmsg.ConsumerGroupDescribeResponseGroupMember, a *kmsg.Assignment, op kmsg.ACLOperation,
 ) bool {
 	hasPattern := m.SubscribedTopicRegex != nil && *m.SubscribedTopicRegex != ""
 	visible, hidden := api.Partition(a.TopicPartitions, func(t *kmsg.AssignmentTopicPartition) bool {
-		return k.topicError(op, t.Topic, t.TopicID) == 0
+		return c.topicError(op, t.Topic, t.TopicID) == 0
 	})
 	a.TopicPartitions = visible
-	return !slices.ContainsFunc(hidden, func(t kmsg.AssignmentTopicPartition) bool {
-		return !hasPattern || len(visible) == 0 || slices.Contains(m.SubscribedTopics, t.Topic)
-	})
+	if len(hidden) == 0 {
+		return true
+	}
+
+	isSubscribedByName := func(t kmsg.AssignmentTopicPartition) bool {
+		return slices.Contains(m.SubscribedTopics, t.Topic)
+	}
+	return hasPattern && len(visible) > 0 && !slices.ContainsFunc(hidden, isSubscribedByName)
 }
 
-func (k *Check) hideShareGroups(
+func (c *Check) hideShareGroups(
 	req *kmsg.ShareGroupDescribeRequest, resp *kmsg.ShareGroupDescribeResponse, op kmsg.ACLOperation,
 ) {
 	for i := range resp.Groups {
@@ -177,16 +181,18 @@ func (k *Check) hideShareGroups(
 				topics = append(topics, t.Topic)
 			}
 		}
-		if !k.allowsTopics(op, topics) {
+		if !c.authorizeTopics(op, topics) {
 			hidden := kmsg.NewShareGroupDescribeResponseGroup()
 			hidden.GroupID, hidden.ErrorCode, hidden.ErrorMessage = g.GroupID, errTopicDenied, new(hiddenTopics)
 			*g = hidden
 		}
-		k.setOperations(&g.AuthorizedOperations, g.GroupID, req.IncludeAuthorizedOperations && g.ErrorCode == 0)
+		if req.IncludeAuthorizedOperations && g.ErrorCode == 0 {
+			g.AuthorizedOperations = c.groupOperations(g.GroupID)
+		}
 	}
 }
 
-func (k *Check) hideStreamsGroups(
+func (c *Check) hideStreamsGroups(
 	req *kmsg.StreamsGroupDescribeRequest, resp *kmsg.StreamsGroupDescribeResponse, op kmsg.ACLOperation,
 ) {
 	for i := range resp.Groups {
@@ -198,11 +204,18 @@ func (k *Check) hideStreamsGroups(
 				topics = slices.Concat(topics, s.SourceTopics, s.RepartitionSinkTopics, internal)
 			}
 		}
-		if !k.allowsTopics(op, topics) {
+		if !c.authorizeTopics(op, topics) {
 			hidden := kmsg.NewStreamsGroupDescribeResponseGroup()
 			hidden.Group, hidden.ErrorCode, hidden.ErrorMessage = g.Group, errTopicDenied, new(hiddenTopics)
 			*g = hidden
 		}
-		k.setOperations(&g.AuthorizedOperations, g.Group, req.IncludeAuthorizedOperations && g.ErrorCode == 0)
+		if req.IncludeAuthorizedOperations && g.ErrorCode == 0 {
+			g.AuthorizedOperations = c.groupOperations(g.Group)
+		}
 	}
+}
+
+// groupOperations returns the client's authorized operations on a group, which replace those in a response.
+func (c *Check) groupOperations(group string) int32 {
+	return c.operations(groupResource, group, read, remove, describe, describeConfigs, alterConfigs)
 }

@@ -37,16 +37,19 @@ type TopicAccess struct {
 }
 
 // OffsetsTopic checks a request for the sidecars' __consumer_offsets against the upstream topic's ACLs.
-func (k *Check) OffsetsTopic(req kmsg.Request) (access TopicAccess) {
+func (c *Check) OffsetsTopic(req kmsg.Request) (access TopicAccess) {
 	op := offsetsTopicOperations[kmsg.Key(req.Key())]
 	if op == refused {
-		k.RequireLogin()
+		c.RequireLogin()
 		return access
 	}
-	access.Denied = !k.allows(onTopic(op, group.OffsetsTopic))
+	access.Denied = !c.authorize(onTopic(op, group.OffsetsTopic))
 	metadata, _ := req.(*kmsg.MetadataRequest)
-	if metadata != nil && metadata.IncludeTopicAuthorizedOperations || req.Key() == kmsg.DescribeTopicPartitions.Int16() {
-		access.deniedOperations = ^k.operations(topicResource, group.OffsetsTopic, read, describe, describeConfigs)
+	asksForOperations := metadata != nil && metadata.IncludeTopicAuthorizedOperations
+
+	// A DescribeTopicPartitions response always has the authorized operations.
+	if asksForOperations || req.Key() == kmsg.DescribeTopicPartitions.Int16() {
+		access.deniedOperations = ^c.operations(topicResource, group.OffsetsTopic, read, describe, describeConfigs)
 	}
 	return access
 }
