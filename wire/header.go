@@ -48,7 +48,9 @@ func flexible(key, version int16) bool {
 func ParseRequestHeader(frame []byte) (RequestHeader, error) {
 	r := reader{b: frame}
 	h := RequestHeader{APIKey: r.int16(), APIVersion: r.int16(), CorrelationID: r.int32()}
-	if r.err == nil && (h.APIKey < 0 || h.APIVersion < 0 && h.APIKey != int16(kmsg.ApiVersions)) {
+	// ApiVersions gets a response in any version (KIP-511).
+	isBadVersion := h.APIVersion < 0 && h.APIKey != int16(kmsg.ApiVersions)
+	if r.err == nil && (h.APIKey < 0 || isBadVersion) {
 		return h, fmt.Errorf("%w: api key %d, version %d", ErrMalformed, h.APIKey, h.APIVersion)
 	}
 	if h.APIKey == 7 && h.APIVersion == 0 { // ControlledShutdown 0: header version 0

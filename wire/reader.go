@@ -192,7 +192,8 @@ func (r *reader) partialArrayLen() int {
 
 // countElements adds n to the element total, fails if that exceeds maxElements, and returns n.
 func (r *reader) countElements(n int) int {
-	if r.elements += n; r.elements > maxElements {
+	r.elements += n
+	if r.elements > maxElements {
 		r.fail(ErrMalformed)
 	}
 	return n
@@ -204,7 +205,8 @@ func (r *reader) skipTags() {
 		return
 	}
 	for n := r.uvarint(); n > 0 && r.err == nil; n-- {
-		if r.unknownTags++; r.unknownTags > maxTags {
+		r.unknownTags++
+		if r.unknownTags > maxTags {
 			r.fail(ErrMalformed)
 			return
 		}

@@ -235,7 +235,9 @@ func (a *addresses) findProduce(r *reader, version int16) {
 			r.fail(ErrMalformed) // the same tag twice
 			return
 		}
-		a.tagSizeStart, a.tagSizeEnd, a.tagEnd = sizeAt, sizeEnd, sizeEnd+size
+		a.tagSizeStart = sizeAt
+		a.tagSizeEnd = sizeEnd
+		a.tagEnd = sizeEnd + size
 		for n := r.arrayLen(false); n > 0 && r.err == nil; n-- {
 			a.readBroker(r, true)
 			r.skipTags()

@@ -69,10 +69,12 @@ func (s *ShareFetchScanner) step(r *reader) (records int) {
 	case !s.started:
 		r.skip(4) // the correlation id
 		r.skipTags()
-		s.started, s.topicsLeft = true, skipShareHeader(r, s.version, true)
+		s.started = true
+		s.topicsLeft = skipShareHeader(r, s.version, true)
 	case s.partitionsLeft == 0:
 		r.skip(16)
-		if s.partitionsLeft = r.partialArrayLen(); s.partitionsLeft == 0 {
+		s.partitionsLeft = r.partialArrayLen()
+		if s.partitionsLeft == 0 {
 			s.endTopic(r)
 		}
 	case !s.recordsSkipped:
@@ -83,7 +85,8 @@ func (s *ShareFetchScanner) step(r *reader) (records int) {
 		skipAcquiredRecords(r)
 		r.skipTags()
 		s.recordsSkipped = false
-		if s.partitionsLeft--; s.partitionsLeft == 0 {
+		s.partitionsLeft--
+		if s.partitionsLeft == 0 {
 			s.endTopic(r)
 		}
 	}
@@ -99,8 +102,13 @@ func (s *ShareFetchScanner) endTopic(r *reader) {
 func skipShareHeader(r *reader, version int16, fetch bool) (topics int) {
 	r.skip(4 + 2) // throttle time, error code
 	r.skipString(true)
-	if version >= 2 || fetch && version == 1 {
-		r.skip(4) // acquisition lock timeout
+	// ShareFetch has the acquisition lock timeout from v1, and ShareAcknowledge from v2.
+	firstWithLockTimeout := int16(2)
+	if fetch {
+		firstWithLockTimeout = 1
+	}
+	if version >= firstWithLockTimeout {
+		r.skip(4)
 	}
 	return r.partialArrayLen()
 }
