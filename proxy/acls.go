@@ -174,6 +174,7 @@ func (c *conn) execute(q *wholeRequest, s *slot, check *acl.Check, plan acl.Plan
 		if err != nil {
 			return nil, err
 		}
+
 		response, err = c.filterResponse(q.header, check, plan, frame)
 		if err != nil {
 			return nil, err
@@ -237,6 +238,7 @@ func (c *conn) filterResponse(
 		if plan.FilterResponse {
 			check.Response(plan.Allowed, response)
 		}
+
 		if check.Complete() {
 			return response, nil
 		}
@@ -278,9 +280,11 @@ func (c *conn) resolveMissing(h wire.RequestHeader, check *acl.Check) error {
 	if err := c.sendProbes(h, check.Probes()); err != nil {
 		return err
 	}
+
 	if err := c.awaitQueue(); err != nil {
 		return err
 	}
+
 	for _, e := range c.acls.pending {
 		check.Record(e.results)
 	}
@@ -322,9 +326,11 @@ func (c *conn) sendAsClient(h wire.RequestHeader, req kmsg.Request, e *exchange)
 	if !c.reserve(0) {
 		return net.ErrClosed
 	}
+
 	s := slot{
 		kind: slotProbe, apiKey: req.Key(), version: req.GetVersion(), correlation: probeCorrelation, exchange: e,
 	}
+
 	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.clientOf(h).ID))
 	if err := c.sendToPrimary(s, formatter.AppendRequest(nil, req, s.correlation)); err != nil {
 		return c.cannotCheck(c.primary, err)
@@ -342,8 +348,10 @@ func (c *conn) awaitQueue() error {
 
 // receiveProbeResponse reads the upstream's response to a slotProbe. It runs on the writer goroutine.
 func (c *conn) receiveProbeResponse(s *slot) error {
-	up, e := s.upstream, s.exchange
+	up := s.upstream
+	e := s.exchange
 	defer up.requestDone()
+
 	size, err := c.awaitResponseHeader(s)
 	if err == nil && size > int(c.proxy.config.MaxFrame) {
 		err = protocolErrorf(tracing.ProtocolErrorUpstream, "response of %d bytes exceeds --max-frame", size)
@@ -351,6 +359,7 @@ func (c *conn) receiveProbeResponse(s *slot) error {
 	if err != nil {
 		return c.cannotCheck(up, err)
 	}
+
 	up.noAcks.confirmUpTo(s.noAckSentBefore)
 	up.setReadTimeout(c.proxy.config.UpstreamTimeout)
 	frame, err := up.in.readWhole(4 + size)
@@ -361,6 +370,7 @@ func (c *conn) receiveProbeResponse(s *slot) error {
 		e.frame = frame[4:]
 		return nil
 	}
+
 	response, err := wire.DecodeResponse(s.apiKey, s.version, frame[4:])
 	if err == nil {
 		e.results, err = e.probe.Interpret(response)
@@ -380,7 +390,8 @@ func (c *conn) withhold(s *slot) error {
 	if err := c.respondFromCoordinator(s); err != nil {
 		return err
 	}
-	s.exchange.frame, c.out = c.out[4:], nil
+	s.exchange.frame = c.out[4:]
+	c.out = nil
 	return nil
 }
 
@@ -392,6 +403,7 @@ func (c *conn) cannotCheck(up *upstreamConn, cause error) error {
 	case errors.Is(cause, acl.ErrNotLoggedIn):
 		return c.loginFailed("err", acl.ErrNotLoggedIn, "upstream", up.address())
 	}
+
 	c.proxy.warnings.WarnLimited("acls "+up.address(), 1,
 		"upstream did not respond to a check of a client; closing the client connection",
 		"upstream", up.address(), "client", c.client.RemoteAddr(), "err", cause,

@@ -68,9 +68,11 @@ func (a *admission) admitWaiters() {
 func (a *admission) cancel(waiter *admissionWaiter) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	for i := range a.waiting {
 		if a.waiting[i] == waiter {
 			a.waiting = slices.Delete(a.waiting, i, i+1)
+
 			// The next waiter may be small enough to fit.
 			a.admitWaiters()
 			return true
@@ -87,13 +89,16 @@ func (c *conn) admit(n int) (admitted bool, err error) {
 	if waiter == nil {
 		return true, nil
 	}
+
 	timeout := time.NewTimer(c.proxy.config.CommitTimeout)
 	defer timeout.Stop()
+
 	select {
 	case <-waiter.admitted:
 	case <-timeout.C:
 	case <-c.ctx.Done():
 	}
+
 	// Whatever has ended the wait, the waiter may have been admitted by now. Only cancel can tell for sure.
 	canceled := c.proxy.admission.cancel(waiter)
 	admitted = !canceled

@@ -25,6 +25,7 @@ func (p *Proxy) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error
 
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		result, until, err := c.poll(time.Now())
 		switch {

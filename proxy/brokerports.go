@@ -12,7 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// portPolicy says what to do if another process uses a port that clients may remember as a broker's.
+// portPolicy specifies what to do if another process uses a port that clients may remember as a broker's.
 type portPolicy uint8
 
 const (
@@ -27,18 +27,21 @@ func (t *brokerTable) bindBroker(b *broker, policy portPolicy) {
 	if p.ctx.Err() != nil {
 		return
 	}
+
 	var skipped []int
 	for {
 		if p.basePort != 0 && b.port == 0 {
 			b.port = t.freePort(b.id, skipped)
 			t.ports[b.port] = b.id
 		}
+
 		sockets, port, err := p.bind(b.port)
 		if err == nil {
 			b.port = port
 			t.listen(b, sockets)
 			return
 		}
+
 		inUse := errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EACCES)
 		mustKeepPort := b.advertised && policy == waitForPort
 		hasNextPort := p.basePort != 0 && len(skipped) < maxPortAttempts
@@ -49,11 +52,13 @@ func (t *brokerTable) bindBroker(b *broker, policy portPolicy) {
 			p.scheduleRebind()
 			return
 		}
+
 		p.warnings.WarnLimited(fmt.Sprint("in use ", b.port, b.id), 1, "broker port is in use, trying the next one",
 			"port", b.port, "node", b.id, "hint", "change --listen to move all broker ports")
 		skipped = append(skipped, b.port)
 		delete(t.ports, b.port)
-		b.port, b.advertised = 0, false
+		b.port = 0
+		b.advertised = false
 	}
 }
 
@@ -80,6 +85,7 @@ func (t *brokerTable) freePort(id int32, skipped []int) int {
 			return port
 		}
 	}
+
 	// No port is left below 65536. The bind will report the error.
 	return first + int(id)%portSpread
 }
@@ -98,6 +104,7 @@ func (t *brokerTable) ensureListener(node int32) {
 func (t *brokerTable) maintain(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	next := time.Hour
 	changed := false
 	for _, id := range t.currentIDs {
@@ -105,6 +112,7 @@ func (t *brokerTable) maintain(now time.Time) time.Duration {
 			b.lastSeen = now
 		}
 	}
+
 	for _, b := range t.brokers {
 		switch {
 		case now.Sub(b.lastSeen) > brokerRetention:
@@ -119,6 +127,7 @@ func (t *brokerTable) maintain(now time.Time) time.Duration {
 			}
 		}
 	}
+
 	if changed {
 		t.saveBrokers()
 	}
@@ -134,6 +143,7 @@ func (t *brokerTable) forget(b *broker) {
 	if b.listener == nil {
 		return
 	}
+
 	t.proxy.logger.Info("freed the port of an upstream broker not seen for a day", "node", b.id, "port", b.port)
 	t.proxy.metrics.Add(tracing.BrokerListeners, -1)
 	b.listener.close()

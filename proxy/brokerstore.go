@@ -68,6 +68,7 @@ func (t *brokerTable) load() {
 	if err != nil || raw == nil {
 		return
 	}
+
 	var s storedBrokers
 	if err := json.Unmarshal(raw, &s); err != nil {
 		t.proxy.logger.Warn("cannot read the saved broker table, rebuilding it", "err", err)
@@ -100,15 +101,18 @@ func (t *brokerTable) load() {
 			t.save(versionsKey(b.ID), nil)
 			continue
 		}
+
 		kept := &broker{id: b.ID, addr: b.Addr, rack: b.Rack, lastSeen: b.Seen}
 		if s.Listen == t.proxy.config.Listen && t.proxy.basePort != 0 {
-			kept.port, kept.advertised = b.Port, true
+			kept.port = b.Port
+			kept.advertised = true
 		}
 		t.brokers[b.ID] = kept
 		if kept.port != 0 {
 			t.ports[kept.port] = b.ID
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(t.brokers)) {
 		t.loadVersions(id)
 		t.bindBroker(t.brokers[id], waitForPort)
@@ -126,6 +130,7 @@ func (t *brokerTable) saveBrokers() {
 		Control: t.controller,
 		Current: t.currentIDs,
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(t.brokers)) {
 		b := t.brokers[id]
 		// The time is rounded up to the hour, or every refresh would cause a write.

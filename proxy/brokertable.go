@@ -60,7 +60,7 @@ type broker struct {
 	listener   *listener // nil while the port is not bound
 }
 
-// brokerListing says how many of the brokers a response names.
+// brokerListing specifies how many of the brokers a response names.
 type brokerListing uint8
 
 const (
@@ -68,7 +68,7 @@ const (
 	allBrokers
 )
 
-// addrPolicy says whether a broker list is trusted over the addresses that the table already has.
+// addrPolicy specifies whether a broker list is trusted over the addresses that the table already has.
 type addrPolicy uint8
 
 const (
@@ -92,14 +92,18 @@ func (t *brokerTable) setBrokers(cluster upstream.Brokers) {
 	if len(cluster.Brokers) == 0 {
 		return
 	}
+
 	endpoints := make([]wire.Endpoint, 0, len(cluster.Brokers))
-	for _, listed := range cluster.Brokers {
-		endpoints = append(endpoints, wire.Endpoint{ID: listed.ID, Host: listed.Host, Port: listed.Port, Rack: listed.Rack})
+	for _, b := range cluster.Brokers {
+		endpoints = append(endpoints, wire.Endpoint{ID: b.ID, Host: b.Host, Port: b.Port, Rack: b.Rack})
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.add(endpoints, updateAddrs, waitForPort)
-	t.clusterID, t.controller = cluster.ClusterID, cluster.ControllerID
+	t.clusterID = cluster.ClusterID
+	t.controller = cluster.ControllerID
 	t.setCurrent(endpoints)
 	t.saveBrokers()
 }
@@ -179,6 +183,7 @@ func (t *brokerTable) add(endpoints []wire.Endpoint, addrs addrPolicy, ports por
 		// Shutdown would miss a listener that is opened now.
 		return false
 	}
+
 	now := time.Now()
 	byID := func(a, b wire.Endpoint) int { return cmp.Compare(a.ID, b.ID) }
 	endpoints = slices.SortedFunc(slices.Values(endpoints), byID)
@@ -195,9 +200,11 @@ func (t *brokerTable) add(endpoints []wire.Endpoint, addrs addrPolicy, ports por
 			t.brokers[e.ID] = b
 			t.loadVersions(e.ID)
 		}
+
 		if b.addr == "" || addrs == updateAddrs {
 			changed = changed || b.addr != addrOf(e)
-			b.addr, b.rack = addrOf(e), e.Rack
+			b.addr = addrOf(e)
+			b.rack = e.Rack
 		}
 		b.lastSeen = now
 		if b.listener == nil {
@@ -263,6 +270,7 @@ func (t *brokerTable) fallbackAddrs(avoid string, start int) []string {
 		}
 	}
 	t.mu.RUnlock()
+
 	for _, seed := range t.proxy.config.Upstream {
 		if seed != avoid && !slices.Contains(all, seed) {
 			all = append(all, seed)

@@ -13,8 +13,10 @@ import (
 func (t *brokerTable) learnVersions(addr string, resp *kmsg.ApiVersionsResponse) {
 	node := t.nodeOf(addr)
 	raw := encodeVersions(resp)
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if seed := t.versions[anyNode]; node != anyNode && seed != nil && !bytes.Equal(encodeVersions(seed), raw) {
 		// The bootstrap server's response may predate an upgrade, and that address may never be dialed again.
 		delete(t.versions, anyNode)
@@ -24,6 +26,7 @@ func (t *brokerTable) learnVersions(addr string, resp *kmsg.ApiVersionsResponse)
 	if old := t.versions[node]; old != nil && bytes.Equal(encodeVersions(old), raw) {
 		return
 	}
+
 	t.versions[node] = resp
 	t.updateCommonVersions()
 	t.save(versionsKey(node), raw)
@@ -34,10 +37,12 @@ func (t *brokerTable) loadVersions(node int32) {
 	if t.versions[node] != nil {
 		return
 	}
+
 	raw, err := t.proxy.backend().Store.Get(versionsKey(node))
 	if err != nil || len(raw) < 2 {
 		return
 	}
+
 	resp := kmsg.NewPtrApiVersionsResponse()
 	resp.Version = int16(binary.BigEndian.Uint16(raw))
 	if resp.ReadFrom(raw[2:]) == nil {
@@ -54,7 +59,8 @@ func encodeVersions(resp *kmsg.ApiVersionsResponse) []byte {
 // updateCommonVersions recomputes the versions that all brokers support. Brokers that have never responded are assumed
 // to match the others. The caller holds mu.
 func (t *brokerTable) updateCommonVersions() {
-	t.topicIDs, t.commonVersions = false, nil
+	t.topicIDs = false
+	t.commonVersions = nil
 	for _, id := range append([]int32{anyNode}, t.currentIDs...) {
 		switch resp := t.versions[id]; {
 		case resp == nil:
@@ -64,12 +70,15 @@ func (t *brokerTable) updateCommonVersions() {
 			t.commonVersions = intersectVersions(t.commonVersions, resp)
 		}
 	}
+
 	if t.commonVersions == nil {
 		return
 	}
+
 	for _, k := range t.commonVersions.ApiKeys {
 		if k.ApiKey == keyMetadata {
-			t.topicIDs, t.noLookupByID = k.MaxVersion >= 10, k.MaxVersion == lastMetadataByName
+			t.topicIDs = k.MaxVersion >= 10
+			t.noLookupByID = k.MaxVersion == lastMetadataByName
 		}
 	}
 }
@@ -84,12 +93,14 @@ func intersectVersions(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse
 		if i < 0 {
 			continue
 		}
+
 		k.MinVersion = max(k.MinVersion, b.ApiKeys[i].MinVersion)
 		k.MaxVersion = min(k.MaxVersion, b.ApiKeys[i].MaxVersion)
 		if k.MinVersion <= k.MaxVersion {
 			both.ApiKeys = append(both.ApiKeys, k)
 		}
 	}
+
 	both.SupportedFeatures = nil
 	for _, f := range a.SupportedFeatures {
 		sameName := func(x kmsg.ApiVersionsResponseSupportedFeature) bool { return x.Name == f.Name }
@@ -97,6 +108,7 @@ func intersectVersions(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse
 		if i < 0 {
 			continue
 		}
+
 		f.MinVersion = max(f.MinVersion, b.SupportedFeatures[i].MinVersion)
 		f.MaxVersion = min(f.MaxVersion, b.SupportedFeatures[i].MaxVersion)
 		if f.MinVersion <= f.MaxVersion {
@@ -111,6 +123,7 @@ func intersectVersions(a, b *kmsg.ApiVersionsResponse) *kmsg.ApiVersionsResponse
 func (t *brokerTable) versionInfo(node int32) versionInfo {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
+
 	info := versionInfo{
 		upstream:           t.commonVersions,
 		topicIDs:           t.topicIDs,
@@ -119,6 +132,7 @@ func (t *brokerTable) versionInfo(node int32) versionInfo {
 		nodeID:             node,
 		servesOffsetsTopic: t.proxy.config.Topic != nil,
 	}
+
 	if resp := t.versions[node]; resp != nil && node != anyNode {
 		info.upstream = resp
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// brokerWait says when a request expects its response.
+// brokerWait specifies when a request expects its response.
 type brokerWait struct {
 	max   time.Duration // how long the broker may wait on purpose, for records or replicas
 	noAck bool          // it is a Produce with acks=0, which gets no response

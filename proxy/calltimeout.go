@@ -13,7 +13,7 @@ const defaultRequestTimeout = 20 * time.Second
 // maxRebalanceTimeout caps how long a client's rebalance timeout can keep a request queued.
 const maxRebalanceTimeout = 10 * time.Minute
 
-// callTimeout says when a call gets Kafka's timeout error.
+// callTimeout specifies when a call gets Kafka's timeout error.
 type callTimeout struct {
 	limit time.Duration
 

@@ -45,13 +45,18 @@ type registration struct {
 func (r *clientRegistry) opened(reg *registration, key clientKey, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.clients == nil {
-		r.clients, r.members = map[clientKey]*clientState{}, map[memberKey]ownMember{}
+		r.clients = map[clientKey]*clientState{}
+		r.members = map[memberKey]ownMember{}
 	}
 	if r.clients[key] == nil {
 		r.clients[key] = &clientState{}
 	}
-	reg.key, reg.since, reg.registered = key, now, true
+
+	reg.key = key
+	reg.since = now
+	reg.registered = true
 	r.clients[key].otherConns++
 }
 
@@ -75,13 +80,16 @@ func (r *clientRegistry) observe(reg *registration, req kmsg.Request) (gone []co
 	if !isMemberRequest(req) {
 		return nil
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if !reg.isMember {
 		reg.isMember = true
 		r.clients[reg.key].memberConns++
 		r.clients[reg.key].otherConns--
 	}
+
 	reg.group = api.GroupsOf(req)[0]
 	if !joins {
 		return nil
@@ -103,18 +111,22 @@ func (r *clientRegistry) closed(reg *registration, session core.Session, byClien
 	if !reg.registered {
 		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	client := r.clients[reg.key]
 	if reg.isMember {
 		client.memberConns--
 	} else {
 		client.otherConns--
 	}
+
 	wasLast := client.memberConns+client.otherConns == 0
 	if wasLast {
 		delete(r.clients, reg.key)
 	}
+
 	r.disconnectMembers(reg.key, disconnect{session: session, at: now, byClient: byClient, wasLast: wasLast})
 	if byClient {
 		client.closes.add(closedConn{session, reg.group, now}, reg.isMember)

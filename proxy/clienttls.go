@@ -41,9 +41,11 @@ func (l tlsListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := new(tlsClientConn)
 	c.TLSConn = auth.TLSServer(socket, &tls.Config{
 		MinVersion: tls.VersionTLS12,
+
 		// A resumed session would not see a new certificate.
 		SessionTicketsDisabled: true,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -91,6 +93,7 @@ func (c *tlsClientConn) handshakeError(err error) error {
 			return protocolErrorf(tracing.ProtocolErrorHTTP,
 				"received %s on a Kafka port: health checks and metrics are at --http", name)
 		}
+
 		return protocolErrorf(tracing.ProtocolErrorTLS,
 			"received plaintext on a TLS port (--listen-cert): set security.protocol to SSL or SASL_SSL")
 	case c.offered == nil:

@@ -25,7 +25,7 @@ var (
 	errNoAddress = errors.New("no upstream address is known")
 )
 
-// loginMode says who logs in on a new broker connection.
+// loginMode specifies who logs in on a new broker connection.
 type loginMode uint8
 
 const (
@@ -47,12 +47,15 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) 
 	if len(addrs) == 0 {
 		return dialResult{}, errNoAddress
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
+
 	type result struct {
 		dialResult
 		err error
 	}
+
 	results := make(chan result)
 	attempt := func(addr string) {
 		defer p.running.Done()
@@ -60,14 +63,18 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) 
 		select {
 		case results <- result{r, err}:
 		case <-ctx.Done():
+			// Another address has won, or time is up, so nobody will use this connection.
 			if err == nil {
 				_ = r.conn.Close()
 			}
 		}
 	}
+
 	stagger := time.NewTimer(0)
 	defer stagger.Stop()
-	started, failed := 0, 0
+
+	started := 0
+	failed := 0
 	for {
 		select {
 		case <-stagger.C:
@@ -87,6 +94,7 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) 
 			if failed == len(addrs) {
 				return r.dialResult, r.err
 			}
+			// After a failure, the next address need not wait for its turn.
 			if started < len(addrs) {
 				stagger.Reset(0)
 			}
@@ -108,10 +116,12 @@ func (p *Proxy) connect(ctx context.Context, addr string, login loginMode) (reac
 		_ = conn.Close()
 		err = errSelfLoop
 	}
+
 	if err != nil {
 		p.dialFailed(ctx, addr, err)
 		return reached, fmt.Errorf("connect to %s: %w", addr, err)
 	}
+
 	disablePacing(conn)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	step := "log in to"
@@ -122,6 +132,7 @@ func (p *Proxy) connect(ctx context.Context, addr string, login loginMode) (reac
 		step = "ApiVersions request to"
 		reached.versions, err = negotiateVersions(conn)
 	}
+
 	// If ctx has closed the connection, that is the real cause, and even a completed exchange is useless.
 	closedByContext := !stop()
 	if closedByContext && (err == nil || errors.Is(err, net.ErrClosed)) {
@@ -156,12 +167,16 @@ func negotiateVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName = "offset-sidecar"
 	req.ClientSoftwareVersion = "1"
-	for version := int16(4); ; {
+
+	// Versions below 4 omit the features whose minimum is 0.
+	version := int16(4)
+	for {
 		req.SetVersion(version)
 		resp, err := exchangeVersions(conn, req)
 		if err != nil {
 			return nil, err
 		}
+
 		if resp.ErrorCode != kerr.UnsupportedVersion.Code {
 			return resp, kerr.ErrorForCode(resp.ErrorCode)
 		}
@@ -171,6 +186,8 @@ func negotiateVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
 				lower = k.MaxVersion
 			}
 		}
+
+		// Each attempt must use a lower version, so that the loop ends.
 		if lower >= version {
 			return nil, kerr.UnsupportedVersion
 		}

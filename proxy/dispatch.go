@@ -68,6 +68,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 		s.failSpan()
 		return err
 	}
+
 	if s.response != nil {
 		c.push(s)
 		return nil
@@ -185,6 +186,7 @@ func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) (er
 		if err != nil {
 			return err
 		}
+
 		c.push(s)
 		return nil
 	}

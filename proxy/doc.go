@@ -62,15 +62,19 @@
 //	                        └─► inflight: ▢ ▢ ▢ ▢           ▼              ▼
 //	client ◄───────────────────── writeResponses ◄── the oldest slot's response
 //
+// The reader starts in requests.go, and continues in relayrequest.go for a broker or in dispatch.go for the sidecars.
+// The writer is in responses.go and relayresponse.go, and handles a broker's failure in retry.go.
+//
 // An upstream connection is dialed on first use, in its own goroutine, so a dead broker delays only the requests that
 // need it. A session queues the connection's group requests while no coordinator is active, and resends those that a
-// coordinator returns unanswered. A decoded group request takes ten times the memory of its frame, so admission.go
-// limits how many are decoded at a time. Rebalance requests are exempt.
+// coordinator returns unanswered. Each request is a call, and delivery.go has the rule that keeps calls in order. A
+// decoded group request takes ten times the memory of its frame, so admission.go limits how many are decoded at a time.
+// Rebalance requests are exempt.
 //
 // Frames of 64 KiB or more are spliced between TCP sockets, or copied in chunks of 256 KiB if either side uses TLS
 // (splice.go). Smaller ones are buffered, and ready responses share one write. Large ShareFetch responses are scanned
-// as they stream by, because they end with broker addresses (relayShareFetch). A response to a Produce with acks=0 is
-// discarded (noacks.go).
+// as they stream by, because they end with broker addresses (relayShareFetch). A response to a Produce with acks=0,
+// or to a request that has timed out, is discarded (stray.go).
 //
 // An idle writer blocks reading the upstream connection, instead of waiting for the reader's signal, in three cases:
 //
@@ -83,11 +87,11 @@
 //
 // # Forwarding
 //
-// If another sidecar is active, all sessions send their requests over one link to it (forward.go). The receiving end
-// is a peerConn (peers.go). Frames cross the link unchanged. A link ends with its connection or its term. Its
-// unanswered requests are then requeued in their sessions, just as when the local coordinator stops being active, and
-// are resent with the same ordinal so that the next coordinator can detect duplicates. Sending on a link never blocks:
-// its queue only references frames that the clients' slots already hold and limit.
+// If another sidecar is active, all sessions send their requests over one link to it (forward.go, link.go). The
+// receiving end is a peerConn (peers.go). Frames cross the link unchanged. A link ends with its connection or its term.
+// Its unanswered requests are then requeued in their sessions, just as when the local coordinator stops being active,
+// and are resent with the same ordinal so that the next coordinator can detect duplicates. Sending on a link never
+// blocks: its queue only references frames that the clients' slots already hold and limit.
 //
 // The receiver never submits a request that may be older than one it has already submitted. It rejects streams from
 // another term. A session's newer stream ends its older one, and a sidecar's newer connection ends its older one,

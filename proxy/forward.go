@@ -37,7 +37,8 @@ type activePeer struct {
 }
 
 func (f *forwarder) init(p *Proxy) {
-	f.proxy, f.processID = p, uuid.New()
+	f.proxy = p
+	f.processID = uuid.New()
 	f.stop = func() {}
 	f.active.Store(&activePeer{})
 }
@@ -104,6 +105,7 @@ func (f *forwarder) switchTo(to activePeer) {
 		f.mu.Unlock()
 		return
 	}
+
 	f.stop()
 	f.stop = func() {}
 	to.generation = old.generation + 1
@@ -117,6 +119,7 @@ func (f *forwarder) switchTo(to activePeer) {
 		go f.maintainLink(ctx, to)
 	}
 	f.mu.Unlock()
+
 	if old.link != nil {
 		old.link.close(fmt.Errorf("the active sidecar has changed in term %d", to.term))
 	}

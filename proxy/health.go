@@ -36,28 +36,40 @@ func (p *Proxy) suspect(addr string, cause error) {
 	if addr == "" || p.ctx.Err() != nil {
 		return
 	}
+
 	p.health.mu.Lock()
 	_, known := p.health.suspects[addr]
 	if !known {
 		if p.health.suspects == nil {
 			p.health.suspects = map[string]struct{}{}
 		}
+
 		p.health.suspects[addr] = struct{}{}
 		p.running.Add(1)
 	}
 	p.health.mu.Unlock()
+
 	if known {
 		return
 	}
+
+	p.logSuspect(addr, cause)
+	p.upstream.RequestRefresh()
+	go p.probe(addr)
+}
+
+func (p *Proxy) logSuspect(addr string, cause error) {
 	if !upstream.IsLoginFailure(cause) {
 		p.logger.Warn("upstream broker is unreachable", "upstream", addr, "err", cause,
 			"hint", "check the broker; until it recovers, requests that any broker can serve go to the others")
-	} else if client, ok := p.upstream.(*upstream.Client); !ok || !upstream.IsLoginFailure(client.Err()) {
-		// Otherwise the upstream client has logged it, once for all brokers.
-		p.logger.Warn("cannot log in to upstream broker", "upstream", addr, "err", cause, "hint", upstream.Hint(cause))
+		return
 	}
-	p.upstream.RequestRefresh()
-	go p.probe(addr)
+
+	// If the sidecar's own client cannot log in either, it has logged that once for all brokers.
+	if client, ok := p.upstream.(*upstream.Client); ok && upstream.IsLoginFailure(client.Err()) {
+		return
+	}
+	p.logger.Warn("cannot log in to upstream broker", "upstream", addr, "err", cause, "hint", upstream.Hint(cause))
 }
 
 // probe sends ApiVersions to addr until it responds or leaves the cluster.
@@ -65,6 +77,7 @@ func (p *Proxy) probe(addr string) {
 	defer p.running.Done()
 	defer p.closeCachedListClients()
 	defer p.health.clear(addr)
+
 	for {
 		ctx, cancel := context.WithTimeout(p.ctx, dialTimeout)
 		reached, err := p.connect(ctx, addr, sidecarLogsIn)
@@ -76,9 +89,11 @@ func (p *Proxy) probe(addr string) {
 			p.upstream.RequestRefresh()
 			return
 		}
+
 		if !p.table.isKnownAddr(addr) {
 			return
 		}
+
 		// FindCoordinator must agree with Metadata, so the sidecar has to notice soon when the broker drops out.
 		p.upstream.RequestRefresh()
 		select {

@@ -66,6 +66,7 @@ func (q *inflight) push(s slot) {
 	if s.retainedBytes > 0 {
 		q.retainedBytes.Add(int64(s.retainedBytes))
 	}
+
 	chunk, index := q.at(tail)
 	if *chunk == nil {
 		*chunk = q.spare.Swap(nil)

@@ -16,6 +16,7 @@ func (c *conn) delayRejectedJoin(s *slot, result outcome, began time.Time) error
 	if !api.IsJoinHeartbeat(s.call.request) {
 		return nil
 	}
+
 	response := result.response
 	if response == nil {
 		// A frame that cannot be decoded is relayed without a delay.
@@ -24,9 +25,11 @@ func (c *conn) delayRejectedJoin(s *slot, result outcome, began time.Time) error
 	if !api.HasError(response, kerr.CoordinatorLoadInProgress.Code) {
 		return nil
 	}
+
 	if err := c.flush(); err != nil {
 		return err
 	}
+
 	// This cannot use waitForWork, which returns at once for a request that has its response.
 	select {
 	case <-time.After(time.Until(began.Add(quirks.JoinBackoff))):

@@ -88,6 +88,7 @@ func (p *Proxy) leave(ctx context.Context, key memberKey, m ownMember) error {
 			return err
 		}
 	}
+
 	resp, err := p.Ask(ctx, &kmsg.LeaveGroupRequest{
 		Version: 5, Group: key.group,
 		Members: []kmsg.LeaveGroupRequestMember{{MemberID: key.id, Reason: new(core.ExitReason)}},
@@ -95,6 +96,7 @@ func (p *Proxy) leave(ctx context.Context, key memberKey, m ownMember) error {
 	if err != nil {
 		return err
 	}
+
 	if err := kerr.ErrorForCode(api.FirstError(resp)); err != nil {
 		return err
 	}

@@ -73,12 +73,16 @@ func (l *link) run() {
 	p := l.forwarder.proxy
 	p.metrics.Add(tracing.ForwardLinks, 1)
 	p.logger.Debug("connected to the active sidecar", "peer", l.peer.node, "term", l.peer.term)
+
 	// The peer may have just become active, and needs this to continue the members' sessions (silence.go).
 	l.post(wire.PeerSilence, silenceMessage(p.clients.silences(time.Now())))
+
 	p.running.Add(2)
 	go l.write()
 	go l.closeIfSilent()
-	l.close(l.read())
+
+	err := l.read()
+	l.close(err)
 	p.metrics.Add(tracing.ForwardLinks, -1)
 }
 
@@ -89,14 +93,19 @@ func (l *link) close(cause error) {
 		l.mu.Unlock()
 		return
 	}
+
 	l.closed = true
 	streams := l.streams
-	l.streams, l.queue = nil, nil
+	l.streams = nil
+	l.queue = nil
 	close(l.done)
 	l.mu.Unlock()
+
 	_ = l.conn.Close()
+
 	// The link is withdrawn first, so that the requeued requests do not pick it again.
 	l.forwarder.setLink(l.peer, l, nil)
+
 	p := l.forwarder.proxy
 	if errors.Is(cause, errLinkSilent) || errors.Is(cause, errUnexpectedResponse) || isPeerProtocolError(cause) {
 		p.warnings.WarnLimited("link ended "+l.peer.node, 1, "connection to the active sidecar failed, reconnecting",
@@ -104,6 +113,7 @@ func (l *link) close(cause error) {
 	}
 	p.logger.Debug("disconnected from the active sidecar", "peer", l.peer.node, "term", l.peer.term,
 		"streams", len(streams), "err", cause)
+
 	for _, st := range streams {
 		st.session.requeueStream(st)
 	}
@@ -124,12 +134,14 @@ func (l *link) send(st *stream, batch []*call) {
 	if len(batch) == 0 {
 		return
 	}
+
 	l.mu.Lock()
 	if l.closed || st.closed {
 		l.mu.Unlock()
 		st.session.requeueStream(st)
 		return
 	}
+
 	// The peer learns of a stream with its first request.
 	if st.id == 0 {
 		l.lastStreamID++
@@ -137,9 +149,11 @@ func (l *link) send(st *stream, batch []*call) {
 		l.streams[st.id] = st
 		l.queue = append(l.queue, outgoing{kind: wire.PeerOpen, stream: st})
 	}
+
 	for _, c := range batch {
 		l.queue = append(l.queue, outgoing{kind: wire.PeerRequest, stream: st, call: c, payload: c.parent()})
 	}
+
 	st.pending += len(batch)
 	l.pending += len(batch)
 	l.mu.Unlock()
@@ -152,18 +166,22 @@ func (st *stream) close() {
 	if st == nil {
 		return
 	}
+
 	l := st.link
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.closed || st.closed {
 		return
 	}
+
 	st.closed = true
 	l.pending -= st.pending
 	if st.id == 0 {
 		// The peer has never heard of this stream.
 		return
 	}
+
 	delete(l.streams, st.id)
 	if st.pending > 0 {
 		l.queue = slices.DeleteFunc(l.queue, func(o outgoing) bool { return o.stream == st && o.call != nil })
@@ -201,6 +219,7 @@ func (l *link) write() {
 				l.close(err)
 				return
 			}
+
 			// More may have been queued during the write.
 			continue
 		}

@@ -64,9 +64,11 @@ func ParseListen(listen, advertise string) (host string, port int, advertised st
 	if port, err = strconv.Atoi(portText); err != nil || port < 0 || port > 1<<16-1 {
 		return "", 0, "", fmt.Errorf("--listen %s: invalid port %q", listen, portText)
 	}
+
 	if ip := net.ParseIP(host); host == "" || strings.EqualFold(host, "localhost") || ip.Equal(net.IPv6loopback) {
 		host = loopback
 	}
+
 	switch {
 	case net.ParseIP(host).IsLoopback():
 		return host, port, cmp.Or(advertise, host), nil
@@ -91,6 +93,7 @@ func (p *Proxy) checkSelfLoop() error {
 		if err != nil {
 			continue
 		}
+
 		if slices.ContainsFunc(ips, p.listensOn) {
 			return fmt.Errorf("--upstream %s is this sidecar's own --listen %s: "+
 				"set --upstream to the Kafka brokers", seed, p.config.Listen)
@@ -121,10 +124,12 @@ func (p *Proxy) bind(port int) ([]net.Listener, int, error) {
 	if addr, ok := first.Addr().(*net.TCPAddr); ok {
 		port = addr.Port
 	}
+
 	sockets := []net.Listener{first}
 	if p.listenHost != loopback {
 		return sockets, port, nil
 	}
+
 	second, err := p.config.Listener("tcp", net.JoinHostPort("::1", strconv.Itoa(port)))
 	switch {
 	case err == nil:
@@ -149,6 +154,7 @@ func (p *Proxy) accept(l *listener) {
 // acceptFrom serves the clients that connect to one socket of a listener, until that is closed.
 func (p *Proxy) acceptFrom(l *listener, socket net.Listener) {
 	defer p.running.Done()
+
 	backoff := acceptBackoffMin
 	for {
 		client, err := socket.Accept()
@@ -181,6 +187,7 @@ func isNetworkError(err error) bool {
 // maintainListeners retries failed binds and frees the ports of expired brokers until the proxy stops.
 func (p *Proxy) maintainListeners() {
 	defer p.running.Done()
+
 	delay := time.Second
 	for {
 		timer := time.NewTimer(delay)

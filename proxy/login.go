@@ -51,6 +51,7 @@ func (c *conn) awaitLogin() error {
 	if c.acls != nil {
 		c.acls.reset()
 	}
+
 	// The proxy cannot repeat this login, so the writer must disconnect the client if the broker closes its connection.
 	if !c.servedLocally {
 		c.loginConn.Store(c.primary)
@@ -81,6 +82,7 @@ func (c *conn) requireLogin(h wire.RequestHeader, total int) error {
 	case c.acls.login == loginStarted:
 		return c.proveLogin(h)
 	}
+
 	return c.loginFailed("err", "the client sent "+kmsg.NameForKey(h.APIKey)+" without logging in",
 		"hint", "--client-acls upstream requires a SASL login: set security.protocol and sasl.* in the client, "+
 			"or pass --command-config to offset-sidecar")
@@ -92,6 +94,7 @@ func (c *conn) relayLogin(s *slot, frame []byte) error {
 	if err != nil {
 		return badResponseError(err)
 	}
+
 	c.bufferFrame(frame)
 	if code != 0 {
 		return c.loginFailed("err", kerr.ErrorForCode(code), "upstream", s.upstream.addr)

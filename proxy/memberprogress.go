@@ -75,13 +75,14 @@ func (r *clientRegistry) newProgress(client clientKey) *memberProgress {
 		consumer: &consumerProgress{id: r.lastConsumerID, offsets: map[uint64]int64{}},
 	}
 	if c := r.clients[client]; c != nil {
-		next.pollInterval, next.librdkafka = c.pollInterval, c.librdkafka
+		next.pollInterval = c.pollInterval
+		next.librdkafka = c.librdkafka
 	}
 	return next
 }
 
-// continueEarlierIDs lets a member id continue the progress of the group's earlier ids on its connection. That need not be its
-// first connection: franz-go joins on one, and sends heartbeats on another. The caller holds mu.
+// continueEarlierIDs lets a member id continue the progress of the group's earlier ids on its connection. That need not
+// be its first connection: franz-go joins on one, and sends heartbeats on another. The caller holds mu.
 func (r *clientRegistry) continueEarlierIDs(group string, next *ownMember) {
 	for key, earlier := range r.members {
 		if earlier.session != next.session || key.group != group {

@@ -72,6 +72,7 @@ func (r *clientRegistry) noteMembership(client clientKey, session core.Session, 
 		if facts.pollInterval > 0 {
 			r.update(client, func(s *clientState) { s.pollInterval = facts.pollInterval })
 		}
+
 		return
 	}
 	if len(key.group)+len(key.id)+len(client.id) > maxMemberBytes {

@@ -117,6 +117,7 @@ func (c *conn) whyNotServed(upstream *asClient, id string) (why string, cause er
 	default:
 		why = fmt.Sprintf("the group's upstream offsets cannot be read with the client's login (%v)%s", err, noLogin)
 	}
+
 	// A group that has offsets in the sidecars resumes from those, so only direct consumers stand in its way.
 	// This fetch also shows the active sidecar that the group needs a login, for its status and reports.
 	local, _ := lookup.FetchOffsets(c.ctx, asSidecar{c.proxy}, id)
@@ -134,12 +135,15 @@ func (c *conn) findUpstreamCoordinator(h wire.RequestHeader, req *kmsg.FindCoord
 	if err != nil {
 		return nil, err
 	}
-	resp, table := response.(*kmsg.FindCoordinatorResponse), &c.proxy.table
+
+	resp := response.(*kmsg.FindCoordinatorResponse)
+	table := &c.proxy.table
 	if req.Version < firstBatchedLookup {
 		resp.Coordinators = []kmsg.FindCoordinatorResponseCoordinator{
 			{Key: req.CoordinatorKey, NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port, ErrorCode: resp.ErrorCode},
 		}
 	}
+
 	nodes := map[string]int32{}
 	for _, found := range resp.Coordinators {
 		if found.ErrorCode == 0 {
@@ -147,6 +151,7 @@ func (c *conn) findUpstreamCoordinator(h wire.RequestHeader, req *kmsg.FindCoord
 			nodes[found.Key] = found.NodeID
 		}
 	}
+
 	return findGroupCoordinator(req, func(id string) (node int32, host string, port int32, ok bool) {
 		if node, ok = nodes[id]; !ok {
 			return table.coordinatorOf(id)
@@ -171,15 +176,19 @@ type asClient struct {
 func (u *asClient) Request(_ context.Context, req kmsg.Request) (response kmsg.Response, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	broker := u.conn.proxy.table.versionInfo(u.conn.listener.node).upstream
 	if u.broken != nil || broker == nil {
 		return nil, errUpstreamUnreachable
 	}
+
 	i := slices.IndexFunc(broker.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == req.Key() })
+
 	// The broker would close the connection on a request that it does not advertise.
 	if i < 0 {
 		return nil, kerr.UnsupportedVersion
 	}
+
 	req.SetVersion(min(broker.ApiKeys[i].MaxVersion, req.MaxVersion(), maxFetchOfOneGroup))
 	response, u.broken = u.conn.roundTripAsClient(u.header, req)
 	return response, u.broken

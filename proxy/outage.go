@@ -23,6 +23,7 @@ func (c *conn) respondInOutage(s *slot, cause error) error {
 	if err != nil {
 		return c.failAfterDelay(cause)
 	}
+
 	cached, state := c.proxy.table.cachedResponse(req)
 	switch state {
 	case cacheHit:
@@ -74,6 +75,7 @@ func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error 
 			}
 			return c.respondCached(s, partial)
 		}
+
 		if c.pollLateResponse(s.upstream) {
 			return c.relayLate(s)
 		}

@@ -39,6 +39,7 @@ func (p *parkedSessions) takeAll() map[*session]struct{} {
 // resumeSessions resumes the parked sessions whenever a coordinator is active, until the proxy stops.
 func (p *Proxy) resumeSessions() {
 	defer p.running.Done()
+
 	for {
 		backend := p.backend()
 		status := backend.Coordinator.Status()
@@ -47,6 +48,7 @@ func (p *Proxy) resumeSessions() {
 				s.resume()
 			}
 		}
+
 		select {
 		case <-status.Changed:
 		case <-backend.replaced:

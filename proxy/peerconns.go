@@ -25,12 +25,15 @@ type peerNode struct {
 func (s *peerConns) add(c *peerConn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if c.proxy.ctx.Err() != nil {
 		return false
 	}
 	if s.all == nil {
-		s.all, s.nodes = map[*peerConn]struct{}{}, map[string]peerNode{}
+		s.all = map[*peerConn]struct{}{}
+		s.nodes = map[string]peerNode{}
 	}
+
 	s.all[c] = struct{}{}
 	c.proxy.running.Add(1)
 	return true
@@ -52,6 +55,7 @@ func (s *peerConns) remove(c *peerConn) {
 func (s *peerConns) makeCurrent(c *peerConn, process [16]byte, number uint64) error {
 	s.mu.Lock()
 	old := s.nodes[c.nodeName]
+
 	// Connections can arrive out of order. Their numbers start again when the peer restarts.
 	if old.processID == process && old.linkNumber >= number {
 		s.mu.Unlock()
@@ -60,8 +64,10 @@ func (s *peerConns) makeCurrent(c *peerConn, process [16]byte, number uint64) er
 	if len(s.nodes) >= maxPeerNodes {
 		s.forgetOneDisconnected()
 	}
+
 	s.nodes[c.nodeName] = peerNode{process, number, c}
 	s.mu.Unlock()
+
 	if old.conn != nil {
 		old.conn.end()
 	}

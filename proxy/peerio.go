@@ -45,11 +45,13 @@ func (r *peerReader) next() (wire.PeerMessage, error) {
 // nextEncoded returns the next message without its length prefix.
 func (r *peerReader) nextEncoded() ([]byte, error) {
 	_, _ = r.buf.Discard(r.consumed)
-	r.consumed, r.allocated = 0, false
+	r.consumed = 0
+	r.allocated = false
 	head, err := r.buf.Peek(4)
 	if err != nil {
 		return nil, err
 	}
+
 	size := int64(binary.BigEndian.Uint32(head))
 	if size < minPeerMessage || size > int64(r.limit) {
 		return nil, fmt.Errorf("%w: message of %d bytes exceeds the limit of %d", errPeerProtocol, size, r.limit)
@@ -59,9 +61,11 @@ func (r *peerReader) nextEncoded() ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		r.consumed = n
 		return message[4:], nil
 	}
+
 	_, _ = r.buf.Discard(4)
 	r.allocated = true
 	return wire.ReadBytes(r.buf, size)

@@ -108,14 +108,17 @@ func (p *Proxy) ServePeer(conn net.Conn, from string) {
 		done:     make(chan struct{}),
 	}
 	defer func() { _ = conn.Close() }()
+
 	if !p.peerConns.add(c) {
 		return
 	}
 	defer p.running.Done()
 	defer p.peerConns.remove(c)
+
 	disablePacing(conn)
 	p.metrics.Add(tracing.ForwardPeers, 1)
 	defer p.metrics.Add(tracing.ForwardPeers, -1)
+
 	p.running.Add(1)
 	go c.write()
 	defer close(c.done)
@@ -223,16 +226,21 @@ func (c *peerConn) open(m *wire.PeerMessage) error {
 	if len(c.streams) >= maxPeerStreams {
 		return fmt.Errorf("%w: more than %d streams", errPeerProtocol, maxPeerStreams)
 	}
+
 	st := &peerStream{id: m.Stream, term: m.Term, number: m.Number}
-	st.client.Host, st.client.Session, st.client.Via = m.Host, m.Session, c.nodeName
+	st.client.Host = m.Host
+	st.client.Session = m.Session
+	st.client.Via = c.nodeName
 	if old := c.sessions[m.Session]; old != nil {
 		if old.number >= m.Number {
 			return fmt.Errorf("%w: session's stream number %d is not greater than %d",
 				errPeerProtocol, m.Number, old.number)
 		}
+
 		c.dropStream(old)
 	}
-	c.streams[st.id], c.sessions[st.client.Session] = st, st
+	c.streams[st.id] = st
+	c.sessions[st.client.Session] = st
 	return nil
 }
 
@@ -285,6 +293,7 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 			c.refuse(st, m.Ordinal, api.TimeoutCode(req), "the active sidecar has too many pending requests")
 			return nil
 		}
+
 		sharedBytes = int64(len(m.Frame))
 	}
 	return c.submit(st, m, h, req, sharedBytes)
@@ -356,14 +365,17 @@ func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, r
 			err = fmt.Errorf("%s version %d: %v", kmsg.NameForKey(h.APIKey), h.APIVersion, recovered)
 		}
 	}()
+
 	if len(frame) > int(p.config.MaxGroupFrame) {
 		return h, r, nil, fmt.Errorf("request of %d bytes exceeds the limit of %d for group requests",
 			len(frame), p.config.MaxGroupFrame)
 	}
+
 	h, err = wire.ParseRequestHeader(frame)
 	if err != nil {
 		return h, r, nil, fmt.Errorf("malformed request header: %w", err)
 	}
+
 	r = p.routeForwarded(h, frame)
 	if r.action != coordinate || !isVersionAccepted(h.APIKey, h.APIVersion) {
 		return h, r, nil, fmt.Errorf("%s version %d%s", kmsg.NameForKey(h.APIKey), h.APIVersion, notForCoordinator)
@@ -422,6 +434,7 @@ func (c *peerConn) write() {
 			if err := out.flush(); err != nil {
 				return
 			}
+
 			// More may have been queued during the write.
 			continue
 		}
@@ -443,32 +456,38 @@ func (c *peerConn) finishResponse(out []byte, resp *peerResponse) []byte {
 	if resp.stream == nil {
 		return wire.AppendPeer(out, &wire.PeerMessage{Kind: wire.PeerPong})
 	}
+
 	// A request that was not submitted has no size, and was never counted.
 	if resp.size > 0 {
 		c.requests.Add(-1)
 		c.bytes.Add(-int64(resp.size))
 	}
+
 	resp.span.SetErrorCode(api.FirstError(resp.response))
 	resp.span.End()
 	if resp.stream.closed.Load() {
 		return out
 	}
+
 	m := wire.PeerMessage{
 		Kind:    wire.PeerResponse,
 		Stream:  resp.stream.id,
 		Ordinal: resp.ordinal,
 		Code:    resp.code,
 		Error:   resp.errorCode,
+		Term:    c.proxy.backend().Coordinator.Status().Term,
 	}
-	m.Term = c.proxy.backend().Coordinator.Status().Term
 	out, start := wire.BeginPeer(out, &m)
 	if resp.response == nil {
 		return wire.EndPeer(append(out, resp.errorText...), start)
 	}
+
 	out = wire.AppendResponseFrame(out, resp.correlation, resp.response)
+
 	// The peer would close the link on a larger message, and then send the same request again.
 	if size := len(out) - start; size > maxPeerResponse {
-		m.Code, m.Error = wire.PeerRefused, kerr.UnknownServerError.Code
+		m.Code = wire.PeerRefused
+		m.Error = kerr.UnknownServerError.Code
 		m.Frame = fmt.Appendf(nil, "response of %d bytes exceeds the limit of %d", size, maxPeerResponse)
 		return wire.AppendPeer(out[:start], &m)
 	}

@@ -70,6 +70,7 @@ func (c *conn) lookUpSubscription(req kmsg.Request) {
 	if !isJoin || c.proxy.lookUpFailed.Load() || len(c.proxy.upstream.TopicNames()) > 0 {
 		return
 	}
+
 	names := heartbeat.SubscribedTopicNames
 	if len(names) == 0 {
 		return
@@ -88,17 +89,22 @@ func (p *Proxy) rejectWithoutTopicIDs(r *coordinator.Request) {
 	if !ok || heartbeat.MemberEpoch < 0 || !p.upstream.LacksTopicIDs() {
 		return
 	}
+
 	p.warnings.Warn("rejected a KIP-848 consumer: the sidecar gets no topic ids from the upstream",
 		"group", heartbeat.Group, "hint", noTopicIDsHint)
-	leave, done := kmsg.NewPtrConsumerGroupHeartbeatRequest(), r.Done
-	leave.Version, leave.Group = heartbeat.Version, heartbeat.Group
-	leave.MemberID, leave.MemberEpoch = heartbeat.MemberID, -1
+	leave := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	done := r.Done
+	leave.Version = heartbeat.Version
+	leave.Group = heartbeat.Group
+	leave.MemberID = heartbeat.MemberID
+	leave.MemberEpoch = -1
 	r.Body = leave
 	r.Done = func(_ kmsg.Response, err error) {
 		if err != nil {
 			done(nil, err)
 			return
 		}
+
 		rejection := unsupported(heartbeat).(*kmsg.ConsumerGroupHeartbeatResponse)
 		rejection.ErrorMessage = new("the sidecar gets no topic ids from the upstream cluster; " + noTopicIDsHint)
 		done(rejection, nil)

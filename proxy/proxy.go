@@ -164,6 +164,7 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 	if config.Dial == nil {
 		config.Dial = new(net.Dialer).DialContext
 	}
+
 	config.MaxInflight = min(max(config.MaxInflight, 1), maxInflightLimit)
 	p := &Proxy{
 		config:     config,
@@ -176,6 +177,7 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 		rebind:     make(chan struct{}, 1),
 		mover:      frameMover{splices: make(chan struct{}, maxSplices), metrics: metrics},
 	}
+
 	p.current.Store(&Backend{
 		Node:        config.Node,
 		Coordinator: c,
@@ -183,10 +185,12 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 		Peers:       peers,
 		replaced:    make(chan struct{}),
 	})
+
 	p.admission.limit = config.MaxDecoded
 	if config.Tracer != nil && config.RecordLinks {
 		p.recordTraces = &recordTraces{tracer: config.Tracer}
 	}
+
 	p.parked.wake = make(chan struct{}, 1)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.table.init(p)
@@ -201,20 +205,26 @@ func (p *Proxy) Start() error {
 	if err != nil {
 		return err
 	}
-	p.listenHost, p.advertiseHost, p.basePort = host, advertised, port
+
+	p.listenHost = host
+	p.advertiseHost = advertised
+	p.basePort = port
 	if err := p.checkSelfLoop(); err != nil {
 		return err
 	}
+
 	sockets, bound, err := p.bind(port)
 	if err != nil {
 		return fmt.Errorf("bind --listen %s: %w (if another process uses the port, stop it or choose another port)",
 			p.config.Listen, err)
 	}
+
 	p.bootstrap = &listener{node: anyNode, sockets: sockets}
 	p.table.addBootstrap(sockets)
 	p.table.load()
 	p.upstream.OnBrokers(p.table.setBrokers)
 	p.table.setBrokers(p.upstream.Brokers())
+
 	p.running.Add(3)
 	go p.saveTableLoop()
 	go p.maintainListeners()
@@ -225,6 +235,7 @@ func (p *Proxy) Start() error {
 		go p.forwarder.followActive()
 		p.running.Go(p.reportSilence)
 	}
+
 	p.accept(p.bootstrap)
 	p.logger.Info("listening for clients", "addr", net.JoinHostPort(p.advertiseHost, strconv.Itoa(bound)))
 	return nil
@@ -263,16 +274,20 @@ func (p *Proxy) Clients() int {
 // It returns an error that wraps ctx.Err() if clients were still connected.
 func (p *Proxy) Shutdown(ctx context.Context) error {
 	err := p.Drain(ctx)
+
+	// Once the context is canceled, no listener or connection is added, so the steps below miss none.
 	p.cancel()
 	if p.bootstrap != nil {
 		p.bootstrap.close()
 	}
 	p.table.closeListeners()
+
 	p.mu.Lock()
 	for c := range p.conns {
 		c.close()
 	}
 	p.mu.Unlock()
+
 	p.peerConns.closeAll()
 	p.running.Wait()
 	p.table.flush()
@@ -310,10 +325,12 @@ func (p *Proxy) serve(l *listener, client net.Conn) {
 		_ = client.Close()
 		return
 	}
+
 	c := newConn(p, l, client)
 	p.conns[c] = struct{}{}
 	p.running.Add(2)
 	p.mu.Unlock()
+
 	p.metrics.Add(tracing.Connections, 1)
 	p.metrics.Add(tracing.ConnectionsOpen, 1)
 	go c.readRequests()

@@ -46,7 +46,8 @@ type tracedRecord struct {
 
 // indexOfOffset returns the index of the first record at or after offset.
 func indexOfOffset(records []tracedRecord, offset int64) int {
-	i, _ := slices.BinarySearchFunc(records, offset, func(r tracedRecord, o int64) int { return cmp.Compare(r.offset, o) })
+	byOffset := func(r tracedRecord, offset int64) int { return cmp.Compare(r.offset, offset) }
+	i, _ := slices.BinarySearchFunc(records, offset, byOffset)
 	return i
 }
 
@@ -58,6 +59,7 @@ func (t *recordTraces) addFromFetch(response *kmsg.FetchResponse, upstream Upstr
 		if fetchedTopic.Topic == "" {
 			fetchedTopic.Topic, _ = upstream.TopicName(fetchedTopic.TopicID)
 		}
+
 		for j := range fetchedTopic.Partitions {
 			fetched = fetched[:0]
 			upstream.VisitHeaders(&fetchedTopic.Partitions[j], tracing.Traceparent, func(offset int64, value []byte) {
@@ -131,6 +133,7 @@ func (t *recordTraces) drop(p topicPartition, unwanted func(tracedRecord) bool) 
 func (t *recordTraces) commit(group string, offsets []committedOffset) (links []tracing.Origin) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for _, o := range offsets {
 		at := groupPartition{group, o.topicPartition}
 		from, known := t.committed[at]
@@ -138,6 +141,7 @@ func (t *recordTraces) commit(group string, offsets []committedOffset) (links []
 		if t.committed == nil || isOneTooMany {
 			t.committed = map[groupPartition]int64{}
 		}
+
 		t.committed[at] = o.offset
 		records := t.records[o.topicPartition]
 		for i := indexOfOffset(records, o.offset) - 1; i >= 0 && records[i].offset >= from; i-- {

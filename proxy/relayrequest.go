@@ -23,6 +23,7 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	if err != nil {
 		return err
 	}
+
 	s := slot{
 		kind:        slotRelayed,
 		apiKey:      h.APIKey,
@@ -229,7 +230,8 @@ type upload struct {
 }
 
 func (u *upload) begin() {
-	now, timeout := time.Now(), u.conn.proxy.config.UpstreamTimeout
+	now := time.Now()
+	timeout := u.conn.proxy.config.UpstreamTimeout
 	u.writeDeadline = now.Add(timeout + timeout/2)
 	_ = u.conn.client.SetReadDeadline(now.Add(timeout / 4))
 	_ = u.upstream.conn.SetWriteDeadline(u.writeDeadline)

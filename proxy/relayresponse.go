@@ -37,12 +37,14 @@ func (c *conn) relay(s *slot) error {
 	if err != nil {
 		return c.handleNoResponse(s, err)
 	}
+
 	up.noAcks.confirmUpTo(s.noAckSentBefore)
 	if s.apiKey == keyFetch {
 		if err := c.delayFetchAfterGap(s); err != nil {
 			return err
 		}
 	}
+
 	total := 4 + size
 	switch {
 	case s.apiKey == keyShareFetch && total >= spliceThreshold:
@@ -71,16 +73,19 @@ func (c *conn) moveResponse(up *upstreamConn, n int) error {
 		}
 		return c.proxy.mover.move(c.client, &up.in, n, download{c, up})
 	}
+
 	err := c.fillResponse(up, n, c.proxy.config.UpstreamTimeout)
 	if err != nil {
 		return err
 	}
+
 	frame := up.in.buffered()[:n]
 	if n < directWriteBytes {
 		c.out = append(c.out, frame...)
 	} else if err = c.flush(); err == nil {
 		_, err = c.client.Write(frame)
 	}
+
 	up.in.take(n)
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(n))
 	return err
@@ -290,11 +295,13 @@ func (c *conn) relayWhole(s *slot, total int) error {
 			"upstream %s response of %d bytes exceeds --max-frame (%d)",
 			kmsg.NameForKey(s.apiKey), total-4, c.proxy.config.MaxFrame)
 	}
+
 	frame, err := c.readWholeResponse(up, total)
 	if err != nil {
 		up.markBroken()
 		return c.handleNoResponse(s, err)
 	}
+
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(total))
 	if isLogin(s.apiKey) {
 		return c.relayLogin(s, frame[4:])
@@ -302,15 +309,18 @@ func (c *conn) relayWhole(s *slot, total int) error {
 	if c.proxy.wantsRecords(s) {
 		c.proxy.learnRecords(s, frame[4:])
 	}
+
 	if s.apiKey == keyAddOffsetsToTxn {
 		c.observeAddOffsets(s, frame[4:])
 	}
+
 	rewritten, err := c.proxy.rewrite(s, frame[4:])
 	if errors.Is(err, errNoBrokers) {
 		// A client with its own login cannot use another broker.
 		if s.request == nil {
 			return c.failAfterDelay(err)
 		}
+
 		return c.retryElsewhere(s, up.addr, err)
 	}
 	if err != nil {
@@ -344,12 +354,14 @@ func (p *Proxy) rewrite(s *slot, frame []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if len(endpoints) == 0 {
 			// librdkafka never recovers from such a response (librdkafka#5301).
 			return nil, errNoBrokers
 		}
 		p.table.learnBrokers(endpoints, allBrokers)
 	}
+
 	// Other responses rarely name a new broker, so they are searched for one only if the rewrite fails.
 	rewritten, err := wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
 	if errors.Is(err, wire.ErrUnknownNode) && s.apiKey != keyMetadata {
@@ -357,6 +369,7 @@ func (p *Proxy) rewrite(s *slot, frame []byte) ([]byte, error) {
 		if endpointsErr != nil {
 			return nil, err
 		}
+
 		p.table.learnBrokers(endpoints, someBrokers)
 		rewritten, err = wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
 	}

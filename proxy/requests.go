@@ -186,6 +186,7 @@ func (c *conn) inspect(h wire.RequestHeader, r *route, total int) (*route, error
 		}
 		q.frame = c.in.buffered()[4:total]
 	}
+
 	if c.acls != nil && h.APIKey == keyAddOffsetsToTxn {
 		// An unauthorized request is left to the broker to deny. Inspecting it could record a rejection in the group.
 		if req, ok := q.decode().(*kmsg.AddOffsetsToTxnRequest); ok {
@@ -218,12 +219,15 @@ func (c *conn) reserve(bytes int) bool {
 func (c *conn) awaitWriter(ready func() bool) bool {
 	ticker := time.NewTicker(hangupPollInterval)
 	defer ticker.Stop()
+
 	var hungUpAt time.Time
 	for !ready() {
+		// A slot that is popped before prepare wakes nobody, so the condition is checked again.
 		c.inflight.reader.prepare()
 		if ready() {
 			break
 		}
+
 		select {
 		case <-c.inflight.reader.wake:
 		case <-c.ctx.Done():
@@ -277,7 +281,9 @@ func (c *conn) readHeader(total int) (wire.RequestHeader, error) {
 			return wire.RequestHeader{}, c.truncatedError(err)
 		}
 		have := c.in.buffered()
-		key, version := int16(binary.BigEndian.Uint16(have[4:])), int16(binary.BigEndian.Uint16(have[6:]))
+		key := int16(binary.BigEndian.Uint16(have[4:]))
+		version := int16(binary.BigEndian.Uint16(have[6:]))
+
 		// The version is checked first, because the rest of the header may differ in an unknown one.
 		if !isVersionAccepted(key, version) {
 			return wire.RequestHeader{}, protocolErrorf(tracing.ProtocolErrorRequest, "%s version %d is not supported",

@@ -25,6 +25,7 @@ const (
 func (c *conn) writeResponses() {
 	defer c.onExit("writeResponses")
 	defer c.close()
+
 	// The responses before a failed one still reach the client.
 	writeErr := c.write()
 	flushErr := c.flush()
@@ -88,6 +89,7 @@ func (c *conn) flush() error {
 	if len(c.out) == 0 {
 		return nil
 	}
+
 	_, err := c.client.Write(c.out)
 	c.out = c.out[:0]
 	if cap(c.out) > maxIdleBuffer {
@@ -105,10 +107,12 @@ func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) erro
 	if err := c.flush(); err != nil {
 		return err
 	}
+
 	c.inflight.writer.prepare()
 	if c.shouldWake(s, until) {
 		return nil
 	}
+
 	var expired <-chan time.Time
 	if !until.IsZero() {
 		if c.timer == nil {
@@ -116,6 +120,7 @@ func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) erro
 		} else {
 			c.timer.Reset(time.Until(until))
 		}
+
 		expired = c.timer.C
 	}
 	select {
@@ -179,6 +184,7 @@ func (c *conn) watchUpstream(up *upstreamConn) error {
 		c.close()
 		return c.diagnoseRejection(up, errUpstreamClosed, up.noAcks.describeLast())
 	}
+
 	if isBound {
 		return errUpstreamClosed
 	}
@@ -193,6 +199,7 @@ func (c *conn) shouldWake(s *slot, until time.Time) bool {
 	case s.kind == slotCoordinator:
 		return s.call.shouldWakeWaiter(until)
 	}
+
 	// All other events arrive on a channel.
 	return false
 }

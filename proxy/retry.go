@@ -86,10 +86,12 @@ func checkReadable(request []byte) error {
 	if request == nil {
 		return nil
 	}
+
 	h, err := wire.ParseRequestHeader(request[4:])
 	if err != nil {
 		return err
 	}
+
 	_, err = wire.DecodeRequest(h, request[4:])
 	if errors.Is(err, wire.ErrShort) || errors.Is(err, wire.ErrMalformed) {
 		return err
@@ -128,12 +130,15 @@ func (c *conn) diagnoseRejection(up *upstreamConn, cause error, what string) err
 	if alreadyDiagnosed || c.proxy.health.suspected(up.addr) {
 		return cause
 	}
+
 	ctx, cancel := context.WithTimeout(c.proxy.ctx, dialTimeout)
 	defer cancel()
+
 	reached, err := c.proxy.connect(ctx, up.addr, sidecarLogsIn)
 	if err != nil {
 		return cause
 	}
+
 	_ = reached.conn.Close()
 	return protocolErrorf(tracing.ProtocolErrorRequest,
 		"broker %s closed the connection after %s: it rejected the request or could not parse it", up.addr, what)
@@ -171,6 +176,7 @@ func (c *conn) respondNotCoordinator(s *slot, cause error) error {
 	if err != nil {
 		return c.failAfterDelay(cause)
 	}
+
 	response := notCoordinator(req)
 	if response == nil {
 		return c.failAfterDelay(cause)
@@ -178,6 +184,7 @@ func (c *conn) respondNotCoordinator(s *slot, cause error) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
+
 	c.pause(c.listener.failureDelay())
 	c.out = wire.AppendResponse(c.out, s.correlation, response)
 	return nil
@@ -189,6 +196,7 @@ func (c *conn) retryElsewhere(s *slot, avoid string, cause error) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
+
 	frame, err := c.tryHealthyBrokers(s, avoid)
 	switch {
 	case err == nil:
@@ -198,6 +206,7 @@ func (c *conn) retryElsewhere(s *slot, avoid string, cause error) error {
 	case !errors.Is(err, errNoAddress):
 		cause = err
 	}
+
 	if s.idempotent && c.ctx.Err() == nil {
 		return c.respondInOutage(s, cause)
 	}
@@ -242,14 +251,18 @@ func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (respons
 	if err != nil {
 		return nil, reached.addr, err
 	}
-	conn, addr := reached.conn, reached.addr
+
+	conn := reached.conn
+	addr = reached.addr
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	defer func() { _ = conn.Close() }()
+
 	timeout := p.config.UpstreamTimeout
 	if s.idempotent {
 		timeout = min(timeout, dialTimeout)
 	}
+
 	_ = conn.SetDeadline(time.Now().Add(timeout))
 	frame, err := wire.RoundTripFrame(conn, s.request, int(p.config.MaxFrame))
 	var invalid *wire.InvalidFrameError
@@ -260,6 +273,7 @@ func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (respons
 		if ctx.Err() == nil {
 			p.suspect(addr, err)
 		}
+
 		return nil, addr, &sentError{fmt.Errorf("request to %s: %w", addr, err)}
 	}
 	if got := int32(binary.BigEndian.Uint32(frame)); got != s.correlation {

@@ -139,7 +139,8 @@ func (r route) withInspect(f inspectFunc) route { r.inspect = f; return r }
 
 // belowVersion returns r with a different route for versions below version.
 func (r route) belowVersion(version int16, older route) route {
-	r.minVersion, r.olderRoute = version, &older
+	r.minVersion = version
+	r.olderRoute = &older
 	return r
 }
 
@@ -324,6 +325,7 @@ func (p *Proxy) mayInvolveOffsetsTopic(h wire.RequestHeader, size int) bool {
 	if p.config.Topic == nil || !topic.Concerns(h.APIKey) || size > wire.MaxDecoded {
 		return false
 	}
+
 	// Our commands use a special client id to read the upstream cluster's own topic of that name.
 	reads := h.APIKey == keyMetadata || topic.ReadsLog(h.APIKey)
 	readsUpstreamTopic := reads && h.ClientID != nil && *h.ClientID == api.KafkaHistoryClientID
@@ -380,6 +382,7 @@ func inspectAddOffsetsToTxn(p *Proxy, q request) (*route, error) {
 		return nil, protocolErrorf(tracing.ProtocolErrorFrameSize,
 			"AddOffsetsToTxn request of %d bytes exceeds the limit of %d", q.size, maxInspectBytes)
 	}
+
 	req, err := wire.DecodeRequest(q.RequestHeader, q.frame)
 	switch {
 	case err != nil:
@@ -399,6 +402,7 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 		hasGroup = hasGroup || api.IsGroupConfig(t)
 		needsThisBroker = needsThisBroker || isBrokerResource(t, name)
 	}
+
 	switch req := q.decode().(type) {
 	case nil:
 		needsThisBroker = true
@@ -406,8 +410,10 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 		for _, r := range req.Resources {
 			classify(r.ResourceType, r.ResourceName)
 		}
+
 		if api.IsReportRequest(req) {
-			forCoordinator, hasGroup = q.fromPeer, false
+			forCoordinator = q.fromPeer
+			hasGroup = false
 		}
 	case *kmsg.AlterConfigsRequest:
 		for _, r := range req.Resources {
@@ -417,11 +423,13 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 		if api.ViewOf(req) != "" && p.config.View != nil && !q.fromPeer {
 			return &viewRoute, nil
 		}
+
 		forCoordinator = command.Is(req)
 		for _, r := range req.Resources {
 			classify(r.ResourceType, r.ResourceName)
 		}
 	}
+
 	// A sidecar that forwards a group's configuration has already decided that it is for the coordinator.
 	if hasGroup && !forCoordinator {
 		forCoordinator = q.fromPeer || p.servesConsumers(p.table.versionInfo(anyNode).topicIDs)

@@ -64,6 +64,7 @@ func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admit
 		timeout:        s.timeoutFor(req),
 		span:           span,
 	}
+
 	if s.proxy.backend().Peers != nil {
 		c.frame = frame
 	}
@@ -292,7 +293,8 @@ func (s *session) resume() {
 	s.sendMu.Unlock()
 }
 
-// drop closes the session and discards its queued requests. Requests in flight may still be answered.
+// drop closes the session and discards its queued requests, which could overwrite what the client has since committed
+// through another connection. Requests in flight may still be answered.
 func (s *session) drop() {
 	s.mu.Lock()
 	s.closed = true

@@ -23,13 +23,15 @@ func (p *Proxy) reportSilence() {
 		if status.Active {
 			var heard core.Silences
 			if status.Term != informedTerm {
-				heard, informedTerm = p.clients.silences(time.Now()), status.Term
+				heard = p.clients.silences(time.Now())
+				informedTerm = status.Term
 			}
 			if silent, active := backend.Coordinator.ReportSilence(heard); active {
 				p.peerConns.broadcast(silenceMessage(silent))
 			}
 			next = time.After(coordinator.SilenceInterval)
 		}
+
 		select {
 		case <-next:
 		case <-status.Changed:

@@ -42,7 +42,7 @@ type slot struct {
 	split           *splitRequest // set if the request involves the local offsets topic
 	exchange        *exchange     // set if the response is for the reader
 	upstream        *upstreamConn
-	noAckSentBefore uint32 // upstream.noAckSent when the request was sent
+	noAckSentBefore uint32 // upstream.noAcks.sentCount when the request was sent
 	retainedBytes   int    // memory retained until the response is written
 	request         []byte // the whole frame, if any broker can serve it or txn is set
 	span            *tracing.Span

@@ -50,6 +50,7 @@ func disablePacing(conn net.Conn) {
 	if remote, ok := conn.RemoteAddr().(*net.TCPAddr); !ok || !remote.IP.IsLoopback() {
 		return
 	}
+
 	// Reno is in every kernel and needs no privileges. A failure only costs performance.
 	_ = control(conn, func(fd int) { _ = unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") })
 }

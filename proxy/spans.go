@@ -22,9 +22,11 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	if p.config.Tracer == nil {
 		return nil
 	}
+
 	forced := p.config.Tracer.HasForcedGroups() && slices.ContainsFunc(api.GroupsOf(req), p.config.Tracer.IsForced)
 	frequent := api.TraitsOf(req).Heartbeat || topic.ReadsLog(h.APIKey)
 	span := p.config.Tracer.Request(h.APIKey, parent, frequent, forced)
+
 	// A commit is recorded even if it is not sampled, so that the next one links only to its own records.
 	if p.recordTraces != nil && parent == nil {
 		for _, origin := range p.recordTraces.commit(p.offsetsOf(req)) {
@@ -34,9 +36,11 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	if !span.Traced() {
 		return span
 	}
+
 	// The span copies the attributes, so their array can be reused.
 	scratch := attributePool.Get().(*[16]tracing.Attr)
 	defer attributePool.Put(scratch)
+
 	attributes := append(scratch[:0],
 		tracing.AttrSystem.String("kafka"),
 		tracing.AttrOperation.String(span.Operation()),
@@ -46,14 +50,23 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	if h.ClientID != nil {
 		attributes = append(attributes, tracing.AttrClient.String(*h.ClientID))
 	}
+
 	if groups := api.GroupsOf(req); len(groups) == 1 {
 		attributes = append(attributes, tracing.AttrGroup.String(groups[0]))
 	}
+
+	span.Set(p.describeBody(span, attributes, req)...)
+	return span
+}
+
+// describeBody appends the attributes of the member that has sent a request, and of the offsets that it commits.
+func (p *Proxy) describeBody(span *tracing.Span, attributes []tracing.Attr, req kmsg.Request) []tracing.Attr {
 	member := func(id string, generation int32) {
 		if id != "" {
 			attributes = append(attributes, tracing.AttrMember.String(id), tracing.AttrGeneration.Int(int(generation)))
 		}
 	}
+
 	switch r := req.(type) {
 	case *kmsg.OffsetCommitRequest:
 		member(r.MemberID, r.Generation)
@@ -72,8 +85,7 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 			attributes = append(attributes, tracing.AttrMember.String(r.MemberID))
 		}
 	}
-	span.Set(attributes...)
-	return span
+	return attributes
 }
 
 // operationTypes are OpenTelemetry's names for the data requests.
@@ -91,6 +103,7 @@ func (p *Proxy) traceData(h wire.RequestHeader, body []byte) *tracing.Span {
 	if !span.Traced() {
 		return span
 	}
+
 	span.Set(tracing.AttrSystem.String("kafka"), tracing.AttrOperation.String(span.Operation()),
 		tracing.AttrAPIVersion.Int(int(h.APIVersion)), tracing.AttrCorrelation.Int(int(h.CorrelationID)))
 	if h.ClientID != nil {
@@ -144,7 +157,8 @@ func (p *Proxy) offsetsOf(req kmsg.Request) (group string, offsets []committedOf
 // describeCommit appends a commit's attributes. The topic, partition and offset are included only if there is just one.
 func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, req kmsg.Request) []tracing.Attr {
 	_, offsets := p.offsetsOf(req)
-	attributes = append(attributes, tracing.AttrOperationType.String("settle"), tracing.AttrPartitions.Int(len(offsets)))
+	attributes = append(attributes,
+		tracing.AttrOperationType.String("settle"), tracing.AttrPartitions.Int(len(offsets)))
 	inOtherTopic := func(o committedOffset) bool { return o.topic != offsets[0].topic }
 	if len(offsets) == 0 || slices.ContainsFunc(offsets, inOtherTopic) {
 		return attributes
@@ -152,6 +166,7 @@ func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, re
 	if req.Key() == int16(kmsg.OffsetCommit) {
 		span.Detail(offsets[0].topic)
 	}
+
 	attributes = append(attributes, tracing.AttrTopic.String(offsets[0].topic))
 	if len(offsets) == 1 {
 		attributes = append(attributes,

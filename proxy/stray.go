@@ -35,6 +35,7 @@ func (c *conn) discardResponse(up *upstreamConn, timeout time.Duration) error {
 	if err := c.fillResponse(up, 4, timeout); err != nil {
 		return err
 	}
+
 	left := 4 + int(binary.BigEndian.Uint32(up.in.buffered()))
 	for left > 0 {
 		if err := c.fillResponse(up, 1, timeout); err != nil {
@@ -42,6 +43,7 @@ func (c *conn) discardResponse(up *upstreamConn, timeout time.Duration) error {
 			up.markBroken()
 			return err
 		}
+
 		n := min(left, len(up.in.buffered()))
 		up.in.take(n)
 		left -= n

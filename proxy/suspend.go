@@ -29,6 +29,7 @@ func (d *gapDetector) observe() (until time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
+
 	// The monotonic clock stops while a machine sleeps, so the wall clock counts too.
 	gap := max(now.Sub(d.observedAt), now.Round(0).Sub(d.observedAt))
 	if !d.observedAt.IsZero() && gap >= minSuspension {
@@ -69,6 +70,7 @@ func (c *conn) delayFetchAfterGap(s *slot) error {
 	if p.config.LastOutage != nil {
 		p.gaps.observeFetch(p.config.LastOutage())
 	}
+
 	until := p.gaps.observe()
 	for time.Now().Before(until) {
 		if err := c.waitForWork(s, nil, until); err != nil {

@@ -79,6 +79,7 @@ func (c *conn) sendSplit(h wire.RequestHeader, r *route, frame []byte, parts *sp
 		split:         parts,
 		retainedBytes: splitMemoryFactor * len(frame),
 	}
+
 	if topic.ReadsLog(s.apiKey) {
 		s.retainedBytes = max(s.retainedBytes, minLogReadCharge)
 	}
@@ -119,6 +120,7 @@ func (c *conn) executeLocal(s *slot, nodes []int32) (_ kmsg.Response, done func(
 	if s.split.access.Denied {
 		return topic.Unauthorized(s.split.local), func() {}
 	}
+
 	response, done := c.proxy.config.Topic.Answer(c.ctx, s.split.local, func(partition int32) int32 {
 		if node, ok := leaderOf(partition, nodes); ok {
 			return node
@@ -136,13 +138,16 @@ func (c *conn) respondLocal(s *slot, remote kmsg.Response) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
+
 	isFirstLocalFetch := s.apiKey == keyFetch && remote == nil && !c.readsOffsetsTopic
 	if tcp, ok := socketOf(c.client); ok && isFirstLocalFetch {
 		c.readsOffsetsTopic = true
 		_ = tcp.SetWriteBuffer(topicSendBuffer)
 	}
+
 	response, done := c.executeLocal(s, c.proxy.table.nodes())
 	defer done()
+
 	if remote != nil {
 		response = c.proxy.config.Topic.Join(s.split.local, response, remote)
 	}
@@ -160,10 +165,12 @@ func (c *conn) flushLocal() error {
 // relayMergedFetch relays the response to a split Fetch. The local records go first, so that the upstream's can be
 // streamed without decoding.
 func (c *conn) relayMergedFetch(s *slot, total int) error {
-	up, prefix := s.upstream, min(total, maxFetchPrefixBytes)
+	up := s.upstream
+	prefix := min(total, maxFetchPrefixBytes)
 	if err := c.fillResponse(up, prefix, c.proxy.config.UpstreamTimeout); err != nil {
 		return err
 	}
+
 	replaced, err := c.beginFetch(s, up.in.buffered()[4:prefix], total-4)
 	if err != nil {
 		return err
@@ -180,11 +187,13 @@ func (c *conn) beginFetch(s *slot, prefix []byte, size int) (replaced int, err e
 	req.MaxBytes = int32(max(int(req.MaxBytes)-size, 0))
 	localPart, done := c.executeLocal(s, nil)
 	defer done()
+
 	start := len(c.out)
 	out, replaced, err := wire.MergeFetch(append(c.out, 0, 0, 0, 0), prefix, localPart.(*kmsg.FetchResponse))
 	if err != nil {
 		return 0, badResponseError(err)
 	}
+
 	// The size prefix also covers the rest of the upstream's response, which the caller writes.
 	writtenNow := len(out) - start - 4
 	writtenLater := size - replaced
@@ -199,6 +208,7 @@ func (c *conn) deliver(s *slot, frame []byte) error {
 		c.proxy.rememberTopics(s.request[4:])
 		defer c.proxy.closeCachedListClients()
 	}
+
 	switch {
 	case s.split == nil:
 		c.bufferFrame(frame)
@@ -210,6 +220,7 @@ func (c *conn) deliver(s *slot, frame []byte) error {
 		if err == nil {
 			c.out = append(c.out, frame[replaced:]...)
 		}
+
 		return err
 	}
 	remote, err := wire.DecodeResponse(s.apiKey, s.version, frame)
@@ -226,12 +237,15 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 	if err != nil {
 		return badResponseError(err)
 	}
+
 	nodes := make([]int32, len(brokers))
 	for i, b := range brokers {
 		nodes[i] = b.ID
 	}
+
 	localPart, done := c.executeLocal(s, nodes)
 	defer done()
+
 	var listed []wire.ListedTopic
 	frame, err = wire.MergeMetadata(frame, localPart.(*kmsg.MetadataResponse), func(t wire.ListedTopic) bool {
 		listed = append(listed, t)
@@ -240,6 +254,7 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 	if err != nil {
 		return badResponseError(err)
 	}
+
 	// A client with its own login may see other topics.
 	if s.request != nil && topic.ListsAll(s.split.upstream.(*kmsg.MetadataRequest)) {
 		c.proxy.table.rememberList(listed)

@@ -27,10 +27,12 @@ func (p *Proxy) rememberTopics(frame []byte) {
 	if err != nil {
 		return
 	}
+
 	req, err := wire.DecodeRequest(h, frame)
 	if err != nil {
 		return
 	}
+
 	var known, names []string
 	var ids [][16]byte
 	for _, t := range req.(*kmsg.MetadataRequest).Topics {
@@ -43,10 +45,12 @@ func (p *Proxy) rememberTopics(frame []byte) {
 			names = append(names, *t.Topic)
 		}
 	}
+
 	p.table.rememberUsed(known)
 	if len(names)+len(ids) == 0 {
 		return
 	}
+
 	p.upstream.Refresh(names, ids, func(err error) {
 		if err != nil {
 			return
@@ -80,9 +84,12 @@ func (t *brokerTable) rememberUsed(names []string) {
 	if len(names) == 0 {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	changed := false
+
 	// A full table keeps what the upstream client still knows, which forgets a topic after an hour without use.
 	if len(t.usedTopics) >= maxUsedTopics {
 		recent := t.proxy.upstream.TopicNames()
@@ -92,6 +99,7 @@ func (t *brokerTable) rememberUsed(names []string) {
 			return found
 		})
 	}
+
 	for _, name := range names {
 		old, stored := t.usedTopics[name]
 		current, known := t.proxy.describedTopic(kmsg.MetadataRequestTopic{Topic: &name})
@@ -105,6 +113,7 @@ func (t *brokerTable) rememberUsed(names []string) {
 			changed = true
 		}
 	}
+
 	if changed {
 		t.saveUsed()
 	}
@@ -152,14 +161,18 @@ func (c *topicCache) load() {
 	if c.byName != nil {
 		return
 	}
+
 	c.table.mu.RLock()
-	list, used := c.table.topicList, maps.Clone(c.table.usedTopics)
+	list := c.table.topicList
+	used := maps.Clone(c.table.usedTopics)
 	c.table.mu.RUnlock()
+
 	c.byName, c.complete = parseTopics(list)
 	c.complete = c.complete && list != nil
 	for _, t := range used {
 		c.update(t)
 	}
+
 	c.byID = map[[16]byte]wire.ListedTopic{}
 	for _, t := range c.byName {
 		c.byID[t.ID] = t
@@ -191,33 +204,41 @@ func (c *topicCache) describe(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 	if topic.ListsAll(req) {
 		return c.describeAll(resp)
 	}
+
 	state := cacheHit
 	for _, requested := range req.Topics {
 		found, known := c.find(requested)
 		t := leaderless(found)
 		if !known {
-			t.Topic, t.TopicID = requested.Topic, requested.TopicID
-			t.ErrorCode, t.Partitions = kerr.RequestTimedOut.Code, nil
+			t.Topic = requested.Topic
+			t.TopicID = requested.TopicID
+			t.ErrorCode = kerr.RequestTimedOut.Code
+			t.Partitions = nil
 			state = cacheMiss
 		}
+
 		resp.Topics = append(resp.Topics, t)
 	}
 	return resp, state
 }
 
-// describeAll adds all topics to resp. It needs a whole list, because pattern subscribers drop any topic that is missing.
+// describeAll adds all topics to resp. It needs a whole list, because pattern subscribers drop any topic that is
+// missing.
 func (c *topicCache) describeAll(resp *kmsg.MetadataResponse) (kmsg.Response, cacheState) {
 	p := c.table.proxy
+
 	// The list is maintained only if the local offsets topic is served.
 	c.load()
 	if !c.complete || p.config.Topic == nil {
 		return nil, cacheMiss
 	}
+
 	for _, name := range p.upstream.TopicNames() {
 		if t, known := p.describedTopic(kmsg.MetadataRequestTopic{Topic: &name}); known {
 			c.update(t)
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(c.byName)) {
 		resp.Topics = append(resp.Topics, leaderless(c.byName[name]))
 	}
@@ -227,10 +248,14 @@ func (c *topicCache) describeAll(resp *kmsg.MetadataResponse) (kmsg.Response, ca
 // leaderless describes a topic whose partitions have no leader.
 func leaderless(listed wire.ListedTopic) kmsg.MetadataResponseTopic {
 	t := kmsg.NewMetadataResponseTopic()
-	t.Topic, t.TopicID, t.IsInternal = &listed.Name, listed.ID, listed.Internal
+	t.Topic = &listed.Name
+	t.TopicID = listed.ID
+	t.IsInternal = listed.Internal
 	for i := range listed.Partitions {
 		p := kmsg.NewMetadataResponseTopicPartition()
-		p.Partition, p.ErrorCode, p.Leader = i, kerr.LeaderNotAvailable.Code, -1
+		p.Partition = i
+		p.ErrorCode = kerr.LeaderNotAvailable.Code
+		p.Leader = -1
 		t.Partitions = append(t.Partitions, p)
 	}
 	return t
@@ -254,6 +279,7 @@ func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheStat
 			t.ensureListener(id)
 		}
 	}
+
 	t.mu.RLock()
 	var brokers []kmsg.MetadataResponseBroker
 	for _, id := range t.currentIDs {
@@ -263,31 +289,40 @@ func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheStat
 			})
 		}
 	}
-	cluster, controller := t.clusterID, t.controller
+
+	cluster := t.clusterID
+	controller := t.controller
 	t.mu.RUnlock()
+
 	if len(brokers) == 0 {
 		return nil, cacheUnusable
 	}
+
 	switch req := req.(type) {
 	case *kmsg.MetadataRequest:
 		resp := req.ResponseKind().(*kmsg.MetadataResponse)
-		resp.Brokers, resp.ControllerID = brokers, controller
+		resp.Brokers = brokers
+		resp.ControllerID = controller
 		if cluster != "" {
 			resp.ClusterID = &cluster
 		}
+
 		return (&topicCache{table: t}).describe(req, resp)
 	case *kmsg.DescribeClusterRequest:
 		// Type 1 asks for the brokers. The controllers are not cached (KIP-919).
 		if req.EndpointType > 1 {
 			break
 		}
+
 		resp := req.ResponseKind().(*kmsg.DescribeClusterResponse)
-		resp.ClusterID, resp.ControllerID = cluster, controller
+		resp.ClusterID = cluster
+		resp.ControllerID = controller
 		for _, b := range brokers {
 			resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{
 				NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack,
 			})
 		}
+
 		return resp, cacheHit
 	}
 	return nil, cacheUnusable

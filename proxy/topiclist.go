@@ -23,8 +23,10 @@ const (
 // rememberList caches and persists the list of all topics.
 func (t *brokerTable) rememberList(all []wire.ListedTopic) {
 	slices.SortFunc(all, func(a, b wire.ListedTopic) int { return strings.Compare(a.Name, b.Name) })
+
 	// Even a cluster without topics has a list, whereas nil would mean that there is none.
-	raw, withoutIDs := []byte{}, []byte{}
+	raw := []byte{}
+	withoutIDs := []byte{}
 	for _, entry := range all {
 		raw = fmt.Appendf(raw, topicLineFormat, entry.Name, entry.ID, entry.Partitions, entry.Internal)
 		if len(raw) > maxTopicListBytes {
@@ -32,15 +34,20 @@ func (t *brokerTable) rememberList(all []wire.ListedTopic) {
 			raw = []byte("too many\n")
 			break
 		}
+
 		withoutIDs = fmt.Appendf(withoutIDs, topicLineFormat, entry.Name, [16]byte{}, entry.Partitions, entry.Internal)
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.pruneUsed(all)
+
 	// Ignore a list that only lacks the ids, because clients with and without topic ids may alternate.
 	isUnchanged := bytes.Equal(raw, t.topicList) || bytes.Equal(raw, t.topicListWithoutIDs)
 	if t.topicList == nil || !isUnchanged {
-		t.topicList, t.topicListWithoutIDs = raw, withoutIDs
+		t.topicList = raw
+		t.topicListWithoutIDs = withoutIDs
 		t.save(topicListKey, raw)
 	}
 }
@@ -55,6 +62,7 @@ func parseTopics(raw []byte) (map[string]wire.ListedTopic, bool) {
 		if err != nil {
 			return topics, false
 		}
+
 		copy(entry.ID[:], id)
 		topics[entry.Name] = entry
 	}
@@ -74,8 +82,10 @@ func (p *Proxy) closeCachedListClients() {
 	if !anyServed {
 		return
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for c := range p.conns {
 		if c.gotCachedList.Load() {
 			c.close()

@@ -21,10 +21,12 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 		// The client still gets the response, unchanged.
 		return
 	}
+
 	h, request, err := s.decodeRequest()
 	if err != nil {
 		return
 	}
+
 	req := request.(*kmsg.AddOffsetsToTxnRequest)
 	switch code := response.(*kmsg.AddOffsetsToTxnResponse).ErrorCode; code {
 	case 0:

@@ -25,6 +25,7 @@ func translateRequest(h wire.RequestHeader, req kmsg.Request, frame []byte) []by
 	default:
 		return frame
 	}
+
 	frame = req.AppendTo(slices.Clone(frame[:h.Length]))
 	binary.BigEndian.PutUint16(frame[2:], uint16(req.GetVersion()))
 	return frame

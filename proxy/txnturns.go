@@ -9,11 +9,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// A broker asks the transaction coordinator about a producer's Produce and TxnOffsetCommit requests. If a second request
-// arrives meanwhile, it takes that for a retry and fails the first with NETWORK_EXCEPTION (AddPartitionsToTxnManager).
-// A Produce then gets NOT_ENOUGH_REPLICAS. Without sidecars, a producer sends both on one connection per broker, so they
-// never overlap. The sidecars relay TxnOffsetCommit on another connection, to a broker that the proxy does not know. So
-// they make each kind of request wait for the other.
+// A broker asks the transaction coordinator about a producer's Produce and TxnOffsetCommit requests. If a second
+// request arrives meanwhile, it takes that for a retry and fails the first with NETWORK_EXCEPTION
+// (AddPartitionsToTxnManager). A Produce then gets NOT_ENOUGH_REPLICAS. Without sidecars, a producer sends both on one
+// connection per broker, so they never overlap. The sidecars relay TxnOffsetCommit on another connection, to a broker
+// that the proxy does not know. So they make each kind of request wait for the other.
 
 // maxTurn limits how long a request delays others. A broker normally has its answer long before that.
 const maxTurn = 500 * time.Millisecond
@@ -48,6 +48,7 @@ func (c *conn) awaitTxnTurn(h wire.RequestHeader, body []byte) *txnTurn {
 	if len(id) == 0 {
 		return nil
 	}
+
 	turn, earlier := c.proxy.txnTurns.add(txnSender{c.registration.key, string(id)}, h.APIKey)
 	for _, other := range earlier {
 		if other.apiKey != turn.apiKey {
@@ -76,14 +77,17 @@ func (turn *txnTurn) end() {
 	if turn == nil {
 		return
 	}
+
 	t := turn.turns
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	turns := t.open[turn.sender]
 	i := slices.Index(turns, turn)
 	if i < 0 {
 		return
 	}
+
 	turn.expiry.Stop()
 	close(turn.ended)
 	if len(turns) == 1 {

@@ -28,10 +28,13 @@ func unsupported(req kmsg.Request) kmsg.Response {
 
 // notCoordinator returns a NOT_COORDINATOR response to a transactional request, or nil if the API has none.
 func notCoordinator(req kmsg.Request) kmsg.Response {
-	code, resp := kerr.NotCoordinator.Code, req.ResponseKind()
+	code := kerr.NotCoordinator.Code
+	resp := req.ResponseKind()
 	switch resp := resp.(type) {
 	case *kmsg.InitProducerIDResponse:
-		resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = code, -1, -1
+		resp.ErrorCode = code
+		resp.ProducerID = -1
+		resp.ProducerEpoch = -1
 	case *kmsg.AddOffsetsToTxnResponse:
 		resp.ErrorCode = code
 	case *kmsg.EndTxnResponse:
@@ -41,6 +44,7 @@ func notCoordinator(req kmsg.Request) kmsg.Response {
 		if resp.Version >= 4 {
 			return nil
 		}
+
 		for _, requested := range req.(*kmsg.AddPartitionsToTxnRequest).Topics {
 			t := kmsg.AddPartitionsToTxnResponseTopic{Topic: requested.Topic}
 			for _, p := range requested.Partitions {

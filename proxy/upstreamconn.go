@@ -63,7 +63,7 @@ type upstreamConn struct {
 	late lateResponses
 }
 
-// upstreamRole says which of a client's two upstream connections this is.
+// upstreamRole specifies which of a client's two upstream connections this is.
 type upstreamRole uint8
 
 const (
@@ -95,6 +95,7 @@ func (c *conn) newUpstreamConn(addrs []string, role upstreamRole) *upstreamConn 
 		flushed:   make(chan struct{}),
 		lastUsed:  time.Now(),
 	}
+
 	if c.saslPassthrough {
 		up.loginMode = clientLogsIn
 	}
@@ -134,24 +135,29 @@ func (up *upstreamConn) tryDial() (err error) {
 	defer func() {
 		if recovered := recover(); recovered != nil {
 			err = fmt.Errorf("panic: %v", recovered)
-			up.proxy.logger.Error("panic while dialing the upstream", "panic", recovered, "stack", string(debug.Stack()))
+			up.proxy.logger.Error("panic while dialing the upstream",
+				"panic", recovered, "stack", string(debug.Stack()))
 		}
 		up.err = err
 		up.dialSucceeded.Store(err == nil)
 	}()
+
 	reached, err := up.proxy.dialFirst(up.owner.ctx, up.addrs, up.loginMode)
 	up.addr = reached.addr
 	up.login = newSASLSession(reached.loginExpiry)
 	if err != nil {
 		return err
 	}
+
 	conn := reached.conn
 	up.mu.Lock()
 	defer up.mu.Unlock()
+
 	if up.closed {
 		_ = conn.Close()
 		return net.ErrClosed
 	}
+
 	up.conn = conn
 	up.in.conn = conn
 	up.noteSent(time.Now())
@@ -175,6 +181,7 @@ func (up *upstreamConn) flush() {
 		_ = up.conn.SetWriteDeadline(time.Now().Add(up.proxy.config.UpstreamTimeout))
 		if _, err := up.conn.Write(pending); err != nil {
 			up.markBroken()
+
 			// Closing makes the writer's read fail, so that it handles the requests that have slots.
 			_ = up.conn.Close()
 			if up.noAcks.hasUnconfirmed() {
@@ -183,6 +190,7 @@ func (up *upstreamConn) flush() {
 			}
 			return
 		}
+
 		_ = up.conn.SetWriteDeadline(time.Time{})
 		up.noteSent(time.Now())
 	}
@@ -204,6 +212,7 @@ func (up *upstreamConn) send(frame []byte, done <-chan struct{}) error {
 			return nil
 		}
 	}
+
 	up.lastUsed = time.Now()
 	_ = up.conn.SetWriteDeadline(up.lastUsed.Add(up.proxy.config.UpstreamTimeout))
 	_, err := up.conn.Write(frame)
@@ -289,6 +298,7 @@ func (up *upstreamConn) failed() bool {
 	if up.dialSucceeded.Load() {
 		return up.broken.Load()
 	}
+
 	// The dial may have succeeded since the first check.
 	return up.dialDone() && !up.dialSucceeded.Load()
 }

@@ -67,16 +67,19 @@ func apiVersions(h wire.RequestHeader, frame []byte, info versionInfo) (*kmsg.Ap
 		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{apiKeyEntry(keyApiVersions, supported)}
 		return resp, nil
 	}
+
 	decoded, err := wire.DecodeRequest(h, frame)
 	if err != nil {
 		return nil, err
 	}
+
 	req := decoded.(*kmsg.ApiVersionsRequest)
 	resp := req.ResponseKind().(*kmsg.ApiVersionsResponse)
 	resp.ErrorCode = validateAPIVersions(req, info)
 	if resp.ErrorCode != 0 {
 		return resp, nil
 	}
+
 	info.advertiseHeartbeat = info.advertiseHeartbeat || quirks.IsLibrdkafka(req)
 	resp.ApiKeys = apiKeys(info)
 	if info.upstream != nil && req.Version >= 3 {
@@ -95,12 +98,14 @@ func validateAPIVersions(req *kmsg.ApiVersionsRequest, info versionInfo) int16 {
 	if req.Version < 5 {
 		return 0
 	}
+
 	if (req.ClusterID == nil) != (req.NodeID == -1) {
 		return kerr.InvalidRequest.Code
 	}
 	if req.ClusterID == nil {
 		return 0
 	}
+
 	// An id that the proxy does not know cannot be a mismatch.
 	otherCluster := info.clusterID != "" && *req.ClusterID != info.clusterID
 	otherNode := info.nodeID >= 0 && req.NodeID != info.nodeID
@@ -154,6 +159,7 @@ func (info versionInfo) relayedVersions(key int16, v versions) versions {
 	if r.versions != nil {
 		v = v.intersect(*r.versions)
 	}
+
 	if r.maxVersion != 0 {
 		v.max = min(v.max, r.maxVersion)
 	}
@@ -207,6 +213,7 @@ func copyFeatures(resp *kmsg.ApiVersionsResponse, info versionInfo) {
 		if quirks.HidesFeature(f, resp.Version) {
 			continue
 		}
+
 		resp.SupportedFeatures = append(resp.SupportedFeatures, f)
 	}
 	for _, f := range upstream.FinalizedFeatures {

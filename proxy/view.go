@@ -16,6 +16,7 @@ func (c *conn) serveView(h wire.RequestHeader, req *kmsg.IncrementalAlterConfigs
 	if err != nil {
 		return nil, err
 	}
+
 	var mayDescribe api.ViewACL
 	if c.acls != nil {
 		mayDescribe = func(resource kmsg.ACLResourceType, name string) (allowed bool) {
@@ -26,7 +27,9 @@ func (c *conn) serveView(h wire.RequestHeader, req *kmsg.IncrementalAlterConfigs
 			return allowed && err == nil
 		}
 	}
-	r, resp := &req.Resources[0], req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+
+	r := &req.Resources[0]
+	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 	text, _ := json.Marshal(c.proxy.config.View(c.ctx, api.ViewOf(req), r.ResourceName, mayDescribe))
 	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{
 		{ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorMessage: new(string(text))},

@@ -9,7 +9,8 @@ type Cache struct {
 	bytes  int // never less than the memory of grants
 }
 
-// grant is a cached permission. Its age counts from when its probe was sent, since it may have been revoked right after.
+// grant is a cached permission. Its age counts from when its probe was sent, since it may have been revoked right
+// after.
 type grant struct {
 	sentAt     time.Time
 	refreshing bool

@@ -24,7 +24,8 @@ func (c *Check) planConfigs(request kmsg.Request, op kmsg.ACLOperation) Plan {
 	return c.planIncrementalAlter(request.(*kmsg.IncrementalAlterConfigsRequest), op)
 }
 
-// planOf returns a plan that omits the parts without resources. An empty request still gets a response: the denied part.
+// planOf returns a plan that omits the parts without resources. An empty request still gets a response: the denied
+// part.
 func planOf(local, upstream kmsg.Request, denied kmsg.Response, nLocal, nUpstream, nDenied int) (plan Plan) {
 	if nLocal > 0 {
 		plan.Allowed = local
@@ -39,8 +40,11 @@ func planOf(local, upstream kmsg.Request, denied kmsg.Response, nLocal, nUpstrea
 }
 
 func (c *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.ACLOperation) Plan {
-	local, upstream, denied := *req, *req, req.ResponseKind().(*kmsg.DescribeConfigsResponse)
-	local.Resources, upstream.Resources = nil, nil
+	local := *req
+	upstream := *req
+	denied := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+	local.Resources = nil
+	upstream.Resources = nil
 	for i, r := range req.Resources {
 		// Only sidecars may request reports. Removing the other resources must not turn this into such a request.
 		isReport := api.IsReportRequest(&kmsg.DescribeConfigsRequest{Resources: req.Resources[i : i+1]})
@@ -60,8 +64,11 @@ func (c *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.AC
 }
 
 func (c *Check) planAlterConfigs(req *kmsg.AlterConfigsRequest, op kmsg.ACLOperation) Plan {
-	local, upstream, denied := *req, *req, req.ResponseKind().(*kmsg.AlterConfigsResponse)
-	local.Resources, upstream.Resources = nil, nil
+	local := *req
+	upstream := *req
+	denied := req.ResponseKind().(*kmsg.AlterConfigsResponse)
+	local.Resources = nil
+	upstream.Resources = nil
 	for _, r := range req.Resources {
 		switch {
 		case !api.IsGroupConfig(r.ResourceType):
@@ -79,8 +86,11 @@ func (c *Check) planAlterConfigs(req *kmsg.AlterConfigsRequest, op kmsg.ACLOpera
 }
 
 func (c *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, op kmsg.ACLOperation) Plan {
-	local, upstream, denied := *req, *req, req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
-	local.Resources, upstream.Resources = nil, nil
+	local := *req
+	upstream := *req
+	denied := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+	local.Resources = nil
+	upstream.Resources = nil
 	for i, r := range req.Resources {
 		var code int16
 		text := message(errGroupDenied)
@@ -94,6 +104,7 @@ func (c *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, o
 		case !c.authorize(onGroup(op, r.ResourceName)):
 			code = errGroupDenied
 		}
+
 		if code == 0 {
 			local.Resources = append(local.Resources, r)
 			continue
@@ -102,24 +113,29 @@ func (c *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, o
 			ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: code, ErrorMessage: text,
 		})
 	}
+
 	plan := planOf(&local, &upstream, denied, len(local.Resources), len(upstream.Resources), len(denied.Resources))
 	plan.FilterResponse = command.IsControl(&local)
 	return plan
 }
 
-// hideInDescription removes the topics that the client may not describe from the response to a [command.ControlRequest].
+// hideInDescription removes the topics that the client may not describe from the response to a
+// [command.ControlRequest].
 func (c *Check) hideInDescription(text string) *string {
 	var description group.Description
 	if json.Unmarshal([]byte(text), &description) != nil {
 		return nil
 	}
+
 	hidden := func(topic string) bool { return topic != "" && !c.authorize(onTopic(describe, topic)) }
 	hiddenPartitions := func(t group.TopicPartitions) bool { return hidden(t.Topic) }
+
 	// The causes name topics, and no command shows them.
 	description.Causes = nil
 	description.Offsets = slices.DeleteFunc(description.Offsets, func(o group.OffsetDescription) bool {
 		return hidden(o.Topic)
 	})
+
 	for i := range description.Members {
 		m := &description.Members[i]
 		m.Topics = slices.DeleteFunc(m.Topics, hidden)
@@ -130,6 +146,7 @@ func (c *Check) hideInDescription(text string) *string {
 		control.Pauses = slices.DeleteFunc(control.Pauses, func(p group.Pause) bool { return hidden(p.Topic) })
 		control.Seeks = slices.DeleteFunc(control.Seeks, func(s group.Seek) bool { return hidden(s.Topic) })
 	}
+
 	if mirror := description.OffsetCopy; mirror != nil {
 		hiddenOffset := func(o group.UnmirroredOffset) bool { return hidden(o.Topic) }
 		mirror.Pending = slices.DeleteFunc(mirror.Pending, hiddenOffset)

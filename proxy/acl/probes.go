@@ -33,19 +33,23 @@ func probesFor(permissions []Permission) (probes []Probe) {
 	if len(permissions) == 0 {
 		return nil
 	}
+
 	seen := map[Permission]bool{}
 	batches := map[kmsg.Key]int{} // the index of the latest probe of each kind
 	for _, p := range permissions {
 		if seen[p] {
 			continue
 		}
+
 		seen[p] = true
 		key, batched := probeKey(p)
 		i, open := batches[key]
 		if !batched || !open || len(probes[i].permissions) == maxBatch {
-			i, probes = len(probes), append(probes, Probe{Request: key.Request()})
+			i = len(probes)
+			probes = append(probes, Probe{Request: key.Request()})
 			batches[key] = i
 		}
+
 		probes[i].add(p)
 	}
 	return probes
@@ -78,15 +82,20 @@ func (probe *Probe) add(p Permission) {
 	switch req := probe.Request.(type) {
 	case *kmsg.HeartbeatRequest:
 		// No member has an empty id, so this keeps no session alive.
-		req.Group, req.Generation = p.Name, -1
+		req.Group = p.Name
+		req.Generation = -1
 	case *kmsg.OffsetDeleteRequest:
 		// It names no topics, so it deletes nothing.
 		req.Group = p.Name
 	case *kmsg.AddOffsetsToTxnRequest:
 		// No producer has this id, so no transaction changes.
-		req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = p.Name, p.group, -1, -1
+		req.TransactionalID = p.Name
+		req.Group = p.group
+		req.ProducerID = -1
+		req.ProducerEpoch = -1
 	case *kmsg.DescribeGroupsRequest:
-		req.Version, req.Groups = 4, append(req.Groups, p.Name)
+		req.Version = 4
+		req.Groups = append(req.Groups, p.Name)
 	case *kmsg.DescribeConfigsRequest:
 		req.Version = 1
 		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
@@ -99,11 +108,14 @@ func (probe *Probe) add(p Permission) {
 			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: p.Name,
 		})
 	case *kmsg.MetadataRequest:
-		req.Version, req.AllowAutoTopicCreation, req.IncludeTopicAuthorizedOperations = 8, false, true
+		req.Version = 8
+		req.AllowAutoTopicCreation = false
+		req.IncludeTopicAuthorizedOperations = true
 		if req.Topics == nil {
 			// A nil list would ask for all topics.
 			req.Topics = []kmsg.MetadataRequestTopic{}
 		}
+
 		if p.Resource == clusterResource {
 			req.IncludeClusterAuthorizedOperations = true
 		} else {
@@ -124,6 +136,7 @@ func (probe Probe) Interpret(response kmsg.Response) (Results, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s request for %v: %w", kmsg.NameForKey(probe.Request.Key()), p, err)
 		}
+
 		results[p] = allowed
 	}
 	return results, nil
@@ -207,12 +220,14 @@ func interpretMetadata(p Permission, resp *kmsg.MetadataResponse) (bool, error) 
 		}
 		return resp.AuthorizedOperations&(1<<p.Operation) != 0, nil
 	}
+
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
 		if t.Topic == nil || *t.Topic != p.Name {
 			continue
 		}
 		visible, err := interpret(t.ErrorCode, errTopicDenied, forTopic)
+
 		// Creating a topic that exists does nothing, so it needs no permission.
 		needless := p.Operation == create && t.ErrorCode == 0
 		isListed := t.AuthorizedOperations&(1<<p.Operation) != 0

@@ -41,6 +41,7 @@ func (c *Check) plan(request kmsg.Request) Plan {
 			// The proxy rejects the other coordinator types anyway.
 			return Plan{Allowed: req}
 		}
+
 		// Response will check the groups, which proves the login without a probe from RequireLogin.
 		if namesGroup := req.Version < 4 || len(req.CoordinatorKeys) > 0; namesGroup {
 			c.consulted = true
@@ -55,10 +56,12 @@ func (c *Check) plan(request kmsg.Request) Plan {
 			return deny(req, code)
 		}
 	}
+
 	// A request for which the table lists no permission is denied, so that none is let through by omission.
 	if need.Group == kmsg.ACLOperationUnknown {
 		return deny(request, errGroupDenied)
 	}
+
 	plan := c.planGroups(request, need.Group)
 	if plan.Allowed != nil && need.Topics != kmsg.ACLOperationUnknown {
 		c.planTopics(&plan, need.Topics)
@@ -92,15 +95,19 @@ func (c *Check) planGroups(req kmsg.Request, op kmsg.ACLOperation) Plan {
 		}
 		return Plan{Allowed: req}
 	}
-	ids, denied := api.GroupsOf(req), map[string]bool{}
+
+	ids := api.GroupsOf(req)
+	denied := map[string]bool{}
 	for _, id := range ids {
 		if !c.authorize(onGroup(op, id)) {
 			denied[id] = true
 		}
 	}
+
 	if len(denied) == 0 {
 		return Plan{Allowed: req}
 	}
+
 	plan := deny(api.Filter(req, func(id string) bool { return denied[id] }), errGroupDenied)
 	if len(denied) < len(ids) {
 		plan.Allowed = api.Filter(req, func(id string) bool { return !denied[id] })
@@ -187,12 +194,15 @@ func (c *Check) planCommit(req *kmsg.OffsetCommitRequest, op kmsg.ACLOperation) 
 			one := &kmsg.OffsetCommitRequest{Topics: []kmsg.OffsetCommitRequestTopic{*t}}
 			denied = append(denied, api.ErrorResponse(one, code).(*kmsg.OffsetCommitResponse).Topics...)
 		}
+
 		return code != 0
 	})
 	if denied == nil {
 		return Plan{Allowed: req}
 	}
-	plan, rest := Plan{Denied: &kmsg.OffsetCommitResponse{Version: req.Version, Topics: denied}}, *req
+
+	plan := Plan{Denied: &kmsg.OffsetCommitResponse{Version: req.Version, Topics: denied}}
+	rest := *req
 	rest.Topics = topics
 	if len(topics) > 0 {
 		plan.Allowed = &rest
@@ -209,12 +219,15 @@ func (c *Check) planTxnCommit(req *kmsg.TxnOffsetCommitRequest, op kmsg.ACLOpera
 			one := &kmsg.TxnOffsetCommitRequest{Topics: []kmsg.TxnOffsetCommitRequestTopic{*t}}
 			denied = append(denied, api.ErrorResponse(one, code).(*kmsg.TxnOffsetCommitResponse).Topics...)
 		}
+
 		return code != 0
 	})
 	if denied == nil {
 		return Plan{Allowed: req}
 	}
-	plan, rest := Plan{Denied: &kmsg.TxnOffsetCommitResponse{Version: req.Version, Topics: denied}}, *req
+
+	plan := Plan{Denied: &kmsg.TxnOffsetCommitResponse{Version: req.Version, Topics: denied}}
+	rest := *req
 	rest.Topics = topics
 	if len(topics) > 0 {
 		plan.Allowed = &rest
@@ -224,11 +237,13 @@ func (c *Check) planTxnCommit(req *kmsg.TxnOffsetCommitRequest, op kmsg.ACLOpera
 
 // planOffsetDelete passes the request on even if all topics are denied: a group error takes precedence.
 func (c *Check) planOffsetDelete(req *kmsg.OffsetDeleteRequest, op kmsg.ACLOperation) Plan {
-	denied, rest := req.ResponseKind().(*kmsg.OffsetDeleteResponse), *req
+	denied := req.ResponseKind().(*kmsg.OffsetDeleteResponse)
+	rest := *req
 	rest.Topics = without(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool {
 		if c.authorize(onTopic(op, t.Topic)) {
 			return false
 		}
+
 		out := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			out.Partitions = append(out.Partitions,
@@ -237,6 +252,7 @@ func (c *Check) planOffsetDelete(req *kmsg.OffsetDeleteRequest, op kmsg.ACLOpera
 		denied.Topics = append(denied.Topics, out)
 		return true
 	})
+
 	if denied.Topics == nil {
 		return Plan{Allowed: req}
 	}
@@ -244,17 +260,20 @@ func (c *Check) planOffsetDelete(req *kmsg.OffsetDeleteRequest, op kmsg.ACLOpera
 }
 
 func (c *Check) planAlterShareOffsets(req *kmsg.AlterShareGroupOffsetsRequest, op kmsg.ACLOperation) Plan {
-	denied, rest := req.ResponseKind().(*kmsg.AlterShareGroupOffsetsResponse), *req
+	denied := req.ResponseKind().(*kmsg.AlterShareGroupOffsetsResponse)
+	rest := *req
 	rest.Topics = without(req.Topics, func(t *kmsg.AlterShareGroupOffsetsRequestTopic) bool {
 		if c.authorize(onTopic(op, t.Topic)) {
 			return false
 		}
+
 		out := kmsg.AlterShareGroupOffsetsResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			out.Partitions = append(out.Partitions, kmsg.AlterShareGroupOffsetsResponseTopicPartition{
 				Partition: p.Partition, ErrorCode: errTopicDenied, ErrorMessage: message(errTopicDenied),
 			})
 		}
+
 		denied.Topics = append(denied.Topics, out)
 		return true
 	})
@@ -265,11 +284,13 @@ func (c *Check) planAlterShareOffsets(req *kmsg.AlterShareGroupOffsetsRequest, o
 }
 
 func (c *Check) planDeleteShareOffsets(req *kmsg.DeleteShareGroupOffsetsRequest, op kmsg.ACLOperation) Plan {
-	denied, rest := req.ResponseKind().(*kmsg.DeleteShareGroupOffsetsResponse), *req
+	denied := req.ResponseKind().(*kmsg.DeleteShareGroupOffsetsResponse)
+	rest := *req
 	rest.Topics = without(req.Topics, func(t *kmsg.DeleteShareGroupOffsetsRequestTopic) bool {
 		if c.authorize(onTopic(op, t.Topic)) {
 			return false
 		}
+
 		denied.Topics = append(denied.Topics, kmsg.DeleteShareGroupOffsetsResponseTopic{
 			Topic: t.Topic, ErrorCode: errTopicDenied, ErrorMessage: message(errTopicDenied),
 		})
@@ -298,6 +319,7 @@ func Merge(response, part kmsg.Response) kmsg.Response {
 	case part == nil:
 		return response
 	}
+
 	switch resp := response.(type) {
 	case *kmsg.OffsetCommitResponse:
 		resp.Topics = append(part.(*kmsg.OffsetCommitResponse).Topics, resp.Topics...)

@@ -58,12 +58,19 @@ func (c *Check) Response(req kmsg.Request, response kmsg.Response) {
 // hideCoordinators replaces with an error the coordinator of each group that the client may not describe.
 func (c *Check) hideCoordinators(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
 	if req.Version < 4 && !c.authorize(onGroup(describe, req.CoordinatorKey)) {
-		resp.NodeID, resp.Host, resp.Port = -1, "", -1
-		resp.ErrorCode, resp.ErrorMessage = errGroupDenied, message(errGroupDenied)
+		resp.NodeID = -1
+		resp.Host = ""
+		resp.Port = -1
+		resp.ErrorCode = errGroupDenied
+		resp.ErrorMessage = message(errGroupDenied)
 	}
+
 	for i := range resp.Coordinators {
 		if found := &resp.Coordinators[i]; !c.authorize(onGroup(describe, found.Key)) {
-			found.NodeID, found.Host, found.Port, found.ErrorCode = -1, "", -1, errGroupDenied
+			found.NodeID = -1
+			found.Host = ""
+			found.Port = -1
+			found.ErrorCode = errGroupDenied
 		}
 	}
 }
@@ -79,12 +86,14 @@ func (c *Check) hideOffsets(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetch
 				Partition: p.Partition, Offset: -1, LeaderEpoch: -1, Metadata: new(""), ErrorCode: errTopicDenied,
 			}
 		}
+
 		return req.Topics == nil
 	})
 	allTopics := map[string]bool{}
 	for _, g := range req.Groups {
 		allTopics[g.Group] = allTopics[g.Group] || g.Topics == nil
 	}
+
 	for i := range resp.Groups {
 		g := &resp.Groups[i]
 		g.Topics = without(g.Topics, func(t *kmsg.OffsetFetchResponseGroupTopic) bool {
@@ -110,6 +119,7 @@ func (c *Check) hideShareOffsets(
 	for _, g := range req.Groups {
 		allTopics[g.GroupID] = allTopics[g.GroupID] || g.Topics == nil
 	}
+
 	for i := range resp.Groups {
 		g := &resp.Groups[i]
 		g.Topics = without(g.Topics, func(t *kmsg.DescribeShareGroupOffsetsResponseGroupTopic) bool {
@@ -119,8 +129,10 @@ func (c *Check) hideShareOffsets(
 			t.TopicID = [16]byte{}
 			for i, p := range t.Partitions {
 				hidden := kmsg.NewDescribeShareGroupOffsetsResponseGroupTopicPartition()
-				hidden.Partition, hidden.StartOffset = p.Partition, -1
-				hidden.ErrorCode, hidden.ErrorMessage = errTopicDenied, message(errTopicDenied)
+				hidden.Partition = p.Partition
+				hidden.StartOffset = -1
+				hidden.ErrorCode = errTopicDenied
+				hidden.ErrorMessage = message(errTopicDenied)
 				t.Partitions[i] = hidden
 			}
 			return allTopics[g.GroupID]
@@ -139,11 +151,15 @@ func (c *Check) hideConsumerGroups(
 			m := &g.Members[j]
 			visible = visible && c.showAssignment(m, &m.Assignment, op) && c.showAssignment(m, &m.TargetAssignment, op)
 		}
+
 		if !visible {
 			hidden := kmsg.NewConsumerGroupDescribeResponseGroup()
-			hidden.Group, hidden.ErrorCode, hidden.ErrorMessage = g.Group, errTopicDenied, new(hiddenTopics)
+			hidden.Group = g.Group
+			hidden.ErrorCode = errTopicDenied
+			hidden.ErrorMessage = new(hiddenTopics)
 			*g = hidden
 		}
+
 		if req.IncludeAuthorizedOperations && g.ErrorCode == 0 {
 			g.AuthorizedOperations = c.groupOperations(g.Group)
 		}
@@ -181,11 +197,15 @@ func (c *Check) hideShareGroups(
 				topics = append(topics, t.Topic)
 			}
 		}
+
 		if !c.authorizeTopics(op, topics) {
 			hidden := kmsg.NewShareGroupDescribeResponseGroup()
-			hidden.GroupID, hidden.ErrorCode, hidden.ErrorMessage = g.GroupID, errTopicDenied, new(hiddenTopics)
+			hidden.GroupID = g.GroupID
+			hidden.ErrorCode = errTopicDenied
+			hidden.ErrorMessage = new(hiddenTopics)
 			*g = hidden
 		}
+
 		if req.IncludeAuthorizedOperations && g.ErrorCode == 0 {
 			g.AuthorizedOperations = c.groupOperations(g.GroupID)
 		}
@@ -204,11 +224,15 @@ func (c *Check) hideStreamsGroups(
 				topics = slices.Concat(topics, s.SourceTopics, s.RepartitionSinkTopics, internal)
 			}
 		}
+
 		if !c.authorizeTopics(op, topics) {
 			hidden := kmsg.NewStreamsGroupDescribeResponseGroup()
-			hidden.Group, hidden.ErrorCode, hidden.ErrorMessage = g.Group, errTopicDenied, new(hiddenTopics)
+			hidden.Group = g.Group
+			hidden.ErrorCode = errTopicDenied
+			hidden.ErrorMessage = new(hiddenTopics)
 			*g = hidden
 		}
+
 		if req.IncludeAuthorizedOperations && g.ErrorCode == 0 {
 			g.AuthorizedOperations = c.groupOperations(g.Group)
 		}
