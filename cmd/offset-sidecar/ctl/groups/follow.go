@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -13,8 +12,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -216,28 +213,6 @@ func (s *liveSeek) checkLogs(ctx context.Context, kafka *kafkaClient) {
 			p.result = "fetched; nothing to read yet"
 		}
 	}
-}
-
-// deletedTopics returns the topics that are known to be missing, or to have another id than the given one unless that
-// is nil. It bypasses the client's metadata cache.
-func (k *kafkaClient) deletedTopics(ctx context.Context, ids map[string][]byte) map[string]bool {
-	req, gone := kmsg.NewPtrMetadataRequest(), map[string]bool{}
-	for name := range ids {
-		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
-	}
-	if len(ids) == 0 { // an empty list would request all topics
-		return nil
-	}
-	resp, err := req.RequestWith(ctx, k.Raw)
-	if err != nil {
-		return nil
-	}
-	for _, t := range resp.Topics {
-		name := *cmp.Or(t.Topic, new(""))
-		gone[name] = t.ErrorCode == kerr.UnknownTopicOrPartition.Code ||
-			ids[name] != nil && t.TopicID != [16]byte{} && !bytes.Equal(ids[name], t.TopicID[:])
-	}
-	return gone
 }
 
 // isTailEmpty reports whether only transaction markers and aborted records are known to follow an offset.

@@ -88,7 +88,7 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 
 	var ignored skipped
 	wanted, _ := plan.positions(&q, &ignored)
-	if wanted, err = k.dropInvalid(ctx, wanted, false, &ignored); err != nil {
+	if wanted, err = k.dropInvalid(ctx, wanted, fromTarget, &ignored); err != nil {
 		return nil
 	}
 	logStart, err := k.ListOffsets(ctx, remote.LogStart, q.topics.topics()...)

@@ -63,7 +63,7 @@ func applyLive(
 	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
 ) error {
 	if len(wanted) == 0 {
-		return skips.err(false)
+		return skips.totalFailure()
 	}
 	if err := kafka.checkControl(ctx, wanted[0].Group, "--live"); err != nil {
 		return err
@@ -94,7 +94,7 @@ func applyLive(
 		return skips.err(succeeded)
 	case !c.Bool("execute"):
 		phrase.Fprintf(c.Stdout, "%s\n", subcommand.DryRunNotice(true))
-		return skips.err(true)
+		return skips.partialFailure()
 	}
 	return runLiveSeeks(ctx, c, kafka, seeks, succeeded, skips)
 }

@@ -57,7 +57,7 @@ func (k *kafkaClient) awaitGroupMirrored(ctx context.Context, deadline time.Time
 		switch d, err := k.control(ctx, changed[0].Group, nil, true); {
 		case isRefusal(err): // either Kafka has served the commit, or the sidecars have just lost the group
 			committed, err := k.CommittedOffsets(ctx, changed[0].Group)
-			if slices.ContainsFunc(changed, func(p position) bool { _, differs := p.differs(committed); return differs }) {
+			if slices.ContainsFunc(changed, func(p position) bool { return !p.matches(committed) }) {
 				return cmp.Or(err, errors.New("they have changed again"))
 			}
 			return nil

@@ -165,26 +165,6 @@ func (k *kafkaClient) partitionsToSeek(
 	return partitions, nil
 }
 
-// notFoundError returns the error for a --topic whose topic or partition does not exist.
-func (k *kafkaClient) notFoundError(ctx context.Context, topic string, partition int32, found kadm.TopicDetail) error {
-	if partition >= 0 && found.Err == nil {
-		return fmt.Errorf("partition %s does not exist at %s: the topic has %s",
-			phrase.Partition(topic, partition), k.Label, phrase.Quantity(len(found.Partitions), "partition"))
-	}
-	hint := partitionHint(topic)
-	if hint != "" {
-		hint = "; " + hint
-	}
-	return fmt.Errorf("topic %s does not exist at %s%s",
-		phrase.Escape(topic), k.Label, cmp.Or(hint, k.suggestTopic(ctx, topic)))
-}
-
-// suggestTopic returns a "did you mean" hint for a mistyped topic, or "" if no name is similar.
-func (k *kafkaClient) suggestTopic(ctx context.Context, typed string) string {
-	topics, _ := k.ListTopics(ctx)
-	return phrase.DidYouMean(typed, topics.Names())
-}
-
 // seekTarget is the value of --to: an absolute offset, a relative one, or one that the leader looks up.
 type seekTarget struct {
 	offset    int64
@@ -208,28 +188,6 @@ func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 		return t, fmt.Errorf("%w; also accepted: earliest, latest, an offset, +N or -N", err)
 	}
 	return seekTarget{timestamp: at, listAt: new(max(0, at.UnixMilli()))}, nil
-}
-
-// resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
-// because members can still commit until then.
-func resetGroup(
-	c *subcommand.Invocation, group string, from origin,
-	find func(context.Context, *kafkaClient, *skipped) ([]position, error),
-) error {
-	ctx, kafka, done, err := connectGroups(c)
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := waitUntilEmpty(ctx, c, kafka, group); err != nil {
-		return err
-	}
-	var skips skipped
-	wanted, err := find(ctx, kafka, &skips)
-	if err != nil {
-		return err
-	}
-	return applyPositions(ctx, c, kafka, wanted, from, &skips)
 }
 
 // findGroup returns the listing of the named group, or an error if it does not exist.

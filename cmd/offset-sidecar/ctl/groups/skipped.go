@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,8 +22,10 @@ type skipped []skipReason
 
 // skipReason is one skipped item and the reason for it.
 type skipReason struct {
-	what, why  string
-	partitions []string // empty if the whole group was skipped
+	what string
+	why  string
+	// partitions is empty if the whole item was skipped.
+	partitions []string
 }
 
 // add records a skipped group or other named item.
@@ -32,27 +35,46 @@ func (s *skipped) add(what string, why error) {
 
 // addPartition records a skipped partition. Partitions of one group with the same reason share an entry.
 func (s *skipped) addPartition(p position, format string, args ...any) {
-	where, why := phrase.Partition(p.Topic, p.Partition), phrase.Escape(fmt.Sprintf(format, args...))
+	what := phrase.Group(p.Group)
+	why := phrase.Escape(fmt.Sprintf(format, args...))
+	where := phrase.Partition(p.Topic, p.Partition)
 	if p.fileLine != "" {
 		where += " (" + p.fileLine + ")"
 	}
-	for i := len(*s) - 1; i >= 0 && (*s)[i].what == phrase.Group(p.Group); i-- {
-		if r := &(*s)[i]; r.why == why && r.partitions != nil {
-			r.partitions = append(r.partitions, where)
+
+	// Groups are processed one after another, so only the last entries need to be searched.
+	for i, entry := range slices.Backward(*s) {
+		if entry.what != what {
+			break
+		}
+		if entry.why == why && len(entry.partitions) > 0 {
+			(*s)[i].partitions = append(entry.partitions, where)
 			return
 		}
 	}
-	*s = append(*s, skipReason{phrase.Group(p.Group), why, []string{where}})
+	*s = append(*s, skipReason{what: what, why: why, partitions: []string{where}})
 }
 
-// err returns an error that lists the skipped items, or nil if there are none. If partial is true, other items
-// succeeded and the error carries exit.Partial.
-func (s skipped) err(partial bool) error {
+// err returns the error with which the subcommand ends, or nil if nothing was skipped.
+func (s skipped) err(othersSucceeded bool) error {
+	if othersSucceeded {
+		return s.partialFailure()
+	}
+	return s.totalFailure()
+}
+
+// partialFailure lists the skipped items in an error that carries exit.Partial. It returns nil if there are none.
+func (s skipped) partialFailure() error {
 	if len(s) == 0 {
 		return nil
 	}
-	if partial {
-		return exit.PartialError(s.list("skipped:"))
+	return exit.PartialError(s.list("skipped:"))
+}
+
+// totalFailure lists the skipped items of a subcommand that has done nothing. It returns nil if there are none.
+func (s skipped) totalFailure() error {
+	if len(s) == 0 {
+		return nil
 	}
 	return s.list("nothing was done:")
 }
@@ -75,23 +97,23 @@ func (s skipped) list(heading string) error {
 func eachGroup(
 	ctx context.Context, names []string, skips *skipped, progress func(done, of int), do func(name string) error,
 ) error {
-	waited := time.Duration(0)
+	var spentFailing time.Duration
 	for i, name := range names {
+		// In an outage, every group would otherwise wait for its own timeout.
+		if spentFailing > maxFailureTime {
+			skips.add(phrase.Group(name), errors.New("not attempted: earlier groups took too long to fail"))
+			continue
+		}
+
 		progress(i, len(names))
 		started := time.Now()
 		err := do(name)
-		switch {
-		case ctx.Err() != nil:
+		if ctx.Err() != nil {
 			return errors.New("interrupted")
-		case err == nil:
-			continue
 		}
-		skips.add(phrase.Group(name), err)
-		if waited += time.Since(started); waited > maxFailureTime {
-			for _, other := range names[i+1:] {
-				skips.add(phrase.Group(other), errors.New("not attempted: earlier groups took too long to fail"))
-			}
-			break
+		if err != nil {
+			skips.add(phrase.Group(name), err)
+			spentFailing += time.Since(started)
 		}
 	}
 	return nil

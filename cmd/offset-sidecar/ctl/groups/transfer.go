@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -22,7 +21,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -54,7 +52,7 @@ func groupsExport(c *subcommand.Invocation) error {
 		return cmp.Or(writePositions(c.DataOutput(), format, all), skips.err(len(all) > 0))
 	}
 	if len(all) == 0 && len(skips) > 0 { // keep the previous backup
-		return skips.err(false)
+		return skips.totalFailure()
 	}
 	var content bytes.Buffer
 	if err := writePositions(&content, format, all); err != nil {
@@ -217,7 +215,7 @@ func readImportSource(c *subcommand.Invocation, skips *skipped) ([]position, err
 	}
 	fmt.Fprintln(c.Stdout)
 	if len(all) == 0 {
-		return nil, cmp.Or(unmatched.err(false), fmt.Errorf("%s contains no offsets", path))
+		return nil, cmp.Or(unmatched.totalFailure(), fmt.Errorf("%s contains no offsets", path))
 	}
 	*skips = append(*skips, unmatched...)
 	return all, nil
@@ -255,7 +253,7 @@ func (k *kafkaClient) fetchPositions(
 		unmatched := unmatchedPatterns(patterns, listed.Groups(), k.Label,
 			"; a sidecar lists only groups that have been used through the sidecars")
 		if len(patterns) > 0 && len(unmatched) == len(patterns) {
-			return nil, unmatched.err(false)
+			return nil, unmatched.totalFailure()
 		}
 		*skips = append(*skips, unmatched...)
 	}
@@ -296,36 +294,4 @@ func (k *kafkaClient) listCandidates(
 		}
 	}
 	return k.allGroups(ctx, skips)
-}
-
-// describeTopicsOf describes the topics of the given positions. A missing topic has its Err set.
-func (k *kafkaClient) describeTopicsOf(ctx context.Context, all []position) (kadm.TopicDetails, error) {
-	names := map[string]bool{}
-	for _, p := range all {
-		names[p.Topic] = true
-	}
-	return k.DescribeTopics(ctx, slices.Sorted(maps.Keys(names)))
-}
-
-// dropMissingPartitions removes the positions in partitions that do not exist. It reports each partition once, however
-// many groups have offsets in it.
-func (k *kafkaClient) dropMissingPartitions(ctx context.Context, all []position, skips *skipped) ([]position, error) {
-	topics, err := k.describeTopicsOf(ctx, all)
-	if err != nil {
-		return nil, err
-	}
-	gone := map[string]bool{}
-	all = slices.DeleteFunc(all, func(p position) bool {
-		topic, name := topics[p.Topic], phrase.Partition(p.Topic, p.Partition)
-		_, exists := topic.Partitions[p.Partition]
-		if exists || topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
-			return false
-		}
-		gone[name] = true
-		return true
-	})
-	if len(gone) > 0 {
-		skips.add(strings.Join(slices.Sorted(maps.Keys(gone)), ", "), fmt.Errorf("no such partition at %s", k.Label))
-	}
-	return all, nil
 }

@@ -54,7 +54,7 @@ func groupsUndo(c *subcommand.Invocation) error {
 			return nil, plan.noOffsetsError(c, &q, unknown)
 		}
 		if len(wanted) == 0 {
-			return nil, skips.err(false)
+			return nil, skips.totalFailure()
 		}
 
 		if len(plan.current) == 0 && plan.lastDeletion.After(then) {

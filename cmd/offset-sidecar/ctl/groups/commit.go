@@ -1,0 +1,159 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// The limits of one OffsetCommit request, which Kafka stores in a single record batch.
+const (
+	maxCommitPartitions    = 1000
+	maxCommitMetadataBytes = 256 << 10
+)
+
+// commit applies the changes group by group, and returns those that took effect. wanted has all the positions that the
+// groups should have afterward, changed or not.
+func (k *kafkaClient) commit(
+	ctx context.Context, changes []change, wanted map[string][]position, skips *skipped, progress func(done, of int),
+) (done []change, err error) {
+	groups := map[string][]change{}
+	for _, c := range changes {
+		groups[c.Group] = append(groups[c.Group], c)
+	}
+
+	err = eachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
+		verified, err := k.commitAndVerify(ctx, name, groups[name], wanted[name], skips)
+		done = append(done, verified...)
+		return err
+	})
+	return done, err
+}
+
+// commitAndVerify commits the changes of one group, reads its offsets back, and returns the changes that took effect.
+// It adds to skips each wanted position that was refused, or that another client has overwritten.
+func (k *kafkaClient) commitAndVerify(
+	ctx context.Context, id string, changes []change, wanted []position, skips *skipped,
+) (done []change, err error) {
+	refused := map[group.Partition]bool{}
+	commitErr := k.commitGroup(ctx, id, newPositions(changes), func(p position, why error) {
+		refused[p.topicPartition()] = true
+		skips.addPartition(p, "%v", why)
+	})
+
+	// Some batches may have been stored even if the commit has failed.
+	committed, err := k.CommittedOffsets(ctx, id)
+	if err != nil {
+		return nil, cmp.Or(commitErr, err)
+	}
+	for _, c := range changes {
+		if c.matches(committed) {
+			done = append(done, c)
+		}
+	}
+	if commitErr != nil {
+		return done, commitErr
+	}
+
+	for _, p := range wanted {
+		wasLeftOut := p.unavailableErr != nil || refused[p.topicPartition()]
+		if !wasLeftOut && !p.matches(committed) {
+			skips.addPartition(p, "committed %d but read back %s: another client is committing to this group",
+				p.Offset, offsetText(offsetIn(committed, p.Topic, p.Partition)))
+		}
+	}
+	return done, nil
+}
+
+// recommit commits positions that are already correct, as kafka-consumer-groups does. That discards any commit that a
+// live seek has deferred, which would overwrite them later. It only warns of failures, and returns an error if ctx is
+// done.
+func (k *kafkaClient) recommit(ctx context.Context, c *subcommand.Invocation, correct []position) error {
+	var failed skipped
+	refuse := func(p position, why error) { failed.addPartition(p, "%v", why) }
+
+	groups := byGroup(correct)
+	progress := c.Progress("unchanged groups committed")
+	err := eachGroup(ctx, slices.Sorted(maps.Keys(groups)), &failed, progress, func(name string) error {
+		return k.commitGroup(ctx, name, groups[name], refuse)
+	})
+
+	if len(failed) > 0 {
+		fmt.Fprintln(c.Stderr, failed.list("warning: could not commit the unchanged offsets again:"))
+	}
+	return err
+}
+
+// commitGroup commits the positions of one group in batches, until a batch fails as a whole.
+func (k *kafkaClient) commitGroup(ctx context.Context, id string, all []position, refuse func(position, error)) error {
+	for len(all) > 0 {
+		batch := firstBatch(all)
+		if err := k.commitBatch(ctx, id, batch, refuse); err != nil {
+			return err
+		}
+		all = all[len(batch):]
+	}
+	return nil
+}
+
+// firstBatch returns the positions for one request. It includes the one that reaches a limit, so it is never empty.
+func firstBatch(all []position) []position {
+	metadataBytes := 0
+	for i, p := range all {
+		if i == maxCommitPartitions || metadataBytes >= maxCommitMetadataBytes {
+			return all[:i]
+		}
+		metadataBytes += len(p.Metadata)
+	}
+	return all
+}
+
+// commitBatch sends one OffsetCommit request. It returns an error if the request fails as a whole, and otherwise calls
+// refuse for each partition that is rejected.
+func (k *kafkaClient) commitBatch(
+	ctx context.Context, id string, batch []position, refuse func(position, error),
+) error {
+	offsets := kadm.Offsets{}
+	for _, p := range batch {
+		// Omit the leader epoch, as Kafka's own tool does. An epoch from another cluster would be wrong.
+		offsets.Add(kadm.Offset{
+			Topic: p.Topic, Partition: p.Partition, At: p.Offset, LeaderEpoch: -1, Metadata: p.Metadata,
+		})
+	}
+	responses, err := k.CommitOffsets(ctx, id, offsets)
+	if err != nil {
+		return k.WrapErr("committing offsets", err)
+	}
+
+	// The response has no error code for the group. Such an error is repeated in its partitions.
+	var lastErr error
+	failed := 0
+	responses.EachError(func(o kadm.OffsetResponse) {
+		lastErr = o.Err
+		failed++
+	})
+	switch {
+	case errors.Is(lastErr, kerr.UnknownMemberID):
+		return errors.New("a member has joined the group; stop its consumers first")
+	case errors.Is(lastErr, kerr.CoordinatorNotAvailable):
+		return remote.WithUpstreamMembersHint(k.WrapErr("committing offsets", lastErr), id)
+	case failed == len(batch):
+		return k.WrapErr("committing offsets", lastErr)
+	}
+
+	for _, p := range batch {
+		if resp, _ := responses.Lookup(p.Topic, p.Partition); resp.Err != nil {
+			refuse(p, resp.Err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,99 @@
+package groups
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// isMissingTopic reports whether the cluster has said that a topic does not exist.
+func isMissingTopic(topic kadm.TopicDetail) bool {
+	return errors.Is(topic.Err, kerr.UnknownTopicOrPartition)
+}
+
+// describeFailed reports whether an error, such as a denial, leaves it unknown whether a topic exists.
+func describeFailed(topic kadm.TopicDetail) bool {
+	return topic.Err != nil && !isMissingTopic(topic)
+}
+
+// isRecreated reports whether a topic's id has changed. It reports false if either id is unknown.
+func isRecreated(oldID []byte, currentID kadm.TopicID) bool {
+	areKnown := oldID != nil && currentID != kadm.TopicID{}
+	return areKnown && !bytes.Equal(oldID, currentID[:])
+}
+
+// describeSelected describes the topics that --topic names. It fails unless every named topic and partition exists.
+func (k *kafkaClient) describeSelected(ctx context.Context, targets selection) (kadm.TopicDetails, error) {
+	topics, err := k.DescribeTopics(ctx, targets.topics())
+	if err != nil {
+		return nil, err
+	}
+
+	for _, target := range targets {
+		topic := topics[target.Topic]
+		if describeFailed(topic) {
+			return nil, k.WrapErr("describing topic "+target.Topic, topic.Err)
+		}
+		if isMissingTopic(topic) || int(target.Partition) >= len(topic.Partitions) {
+			return nil, k.notFoundError(ctx, target.Topic, target.Partition, topic)
+		}
+	}
+	return topics, nil
+}
+
+// notFoundError returns the error for a --topic whose topic or partition does not exist.
+func (k *kafkaClient) notFoundError(ctx context.Context, topic string, partition int32, found kadm.TopicDetail) error {
+	if partition >= 0 && found.Err == nil {
+		return fmt.Errorf("partition %s does not exist at %s: the topic has %s",
+			phrase.Partition(topic, partition), k.Label, phrase.Quantity(len(found.Partitions), "partition"))
+	}
+
+	hint := partitionHint(topic)
+	if hint != "" {
+		hint = "; " + hint
+	}
+	return fmt.Errorf("topic %s does not exist at %s%s",
+		phrase.Escape(topic), k.Label, cmp.Or(hint, k.suggestTopic(ctx, topic)))
+}
+
+// suggestTopic returns a "did you mean" hint for a mistyped topic, or "" if no name is similar.
+func (k *kafkaClient) suggestTopic(ctx context.Context, typed string) string {
+	topics, _ := k.ListTopics(ctx)
+	return phrase.DidYouMean(typed, topics.Names())
+}
+
+// deletedTopics returns the topics that are known to be missing, or to have another id than the given one unless that
+// is nil. It bypasses the client's metadata cache.
+func (k *kafkaClient) deletedTopics(ctx context.Context, ids map[string][]byte) map[string]bool {
+	// A request without topics would ask for all of them.
+	if len(ids) == 0 {
+		return nil
+	}
+
+	req := kmsg.NewPtrMetadataRequest()
+	for name := range ids {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	resp, err := req.RequestWith(ctx, k.Raw)
+	if err != nil {
+		return nil
+	}
+
+	deleted := map[string]bool{}
+	for _, topic := range resp.Topics {
+		if topic.Topic == nil {
+			continue
+		}
+		name := *topic.Topic
+		isMissing := topic.ErrorCode == kerr.UnknownTopicOrPartition.Code
+		deleted[name] = isMissing || isRecreated(ids[name], topic.TopicID)
+	}
+	return deleted
+}

@@ -1,0 +1,211 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// A consumer whose offset is out of range falls back to auto.offset.reset, which by default skips to the end of the
+// log. So every position is checked against its log before it is committed.
+
+// maxClampNotices is how many raised offsets a command lists one by one.
+const maxClampNotices = 20
+
+// dropInvalid removes the positions that are in missing partitions, in recreated topics or past the end of the log, and
+// adds them to skips. If an imported position is past the end, it removes the whole topic, because the offsets may come
+// from a different topic with the same name.
+func (k *kafkaClient) dropInvalid(
+	ctx context.Context, all []position, from origin, skips *skipped,
+) (valid []position, err error) {
+	topics, err := k.DescribeTopics(ctx, topicsOf(all))
+	if err != nil {
+		return nil, err
+	}
+	ends, err := k.listLogEnds(ctx, topics)
+	if err != nil {
+		return nil, err
+	}
+
+	whyPastEnd := ends.whyPastEnd
+	if from == fromImport {
+		reasons := ends.mismatchedTopics(all)
+		whyPastEnd = func(p position) string { return reasons[p.Topic] }
+	}
+	suggestions := k.suggestTopicsForFile(ctx, all, topics)
+
+	for _, p := range all {
+		topic := topics[p.Topic]
+		_, exists := topic.Partitions[p.Partition]
+
+		var problem string
+		switch {
+		case describeFailed(topic):
+			problem = topic.Err.Error()
+		case !exists:
+			problem = "no such partition at " + k.Label + suggestions[p.Topic]
+		case isRecreated(p.topicID, topic.ID):
+			problem = "the topic has been recreated since that commit"
+		default:
+			problem = whyPastEnd(p)
+		}
+
+		if problem != "" {
+			skips.addPartition(p, "%s", problem)
+			continue
+		}
+		valid = append(valid, p)
+	}
+	return valid, nil
+}
+
+// suggestTopicsForFile returns a "did you mean" hint for each missing topic that a file names.
+func (k *kafkaClient) suggestTopicsForFile(
+	ctx context.Context, all []position, topics kadm.TopicDetails,
+) map[string]string {
+	suggestions := map[string]string{}
+	for _, p := range all {
+		_, isDone := suggestions[p.Topic]
+		if !isDone && p.fileLine != "" && isMissingTopic(topics[p.Topic]) {
+			suggestions[p.Topic] = k.suggestTopic(ctx, p.Topic)
+		}
+	}
+	return suggestions
+}
+
+// logEnds compares positions with the ends of their logs. The zero value knows no ends.
+type logEnds struct {
+	lookup remote.OffsetLookup
+}
+
+// listLogEnds returns the log ends of those topics that exist.
+func (k *kafkaClient) listLogEnds(ctx context.Context, topics kadm.TopicDetails) (logEnds, error) {
+	var existing []string
+	for name, topic := range topics {
+		if topic.Err == nil {
+			existing = append(existing, name)
+		}
+	}
+	if len(existing) == 0 {
+		return logEnds{}, nil
+	}
+
+	endOf, err := k.ListOffsets(ctx, remote.LogEnd, existing...)
+	return logEnds{lookup: endOf}, err
+}
+
+// exceededBy returns the end of p's log, and whether p is known to be past it. A leaderless partition has no known end.
+func (e logEnds) exceededBy(p position) (end int64, isPast bool) {
+	if e.lookup == nil {
+		return 0, false
+	}
+	end, err := e.lookup(p.Topic, p.Partition)
+	return end, err == nil && p.Offset > end
+}
+
+// whyPastEnd returns the reason to refuse a position that is past the end of its log, and "" for any other.
+func (e logEnds) whyPastEnd(p position) string {
+	end, isPast := e.exceededBy(p)
+	if !isPast {
+		return ""
+	}
+	return fmt.Sprintf("offset %d is past the end of %s (log end offset %d)",
+		p.Offset, phrase.Partition(p.Topic, p.Partition), end)
+}
+
+// mismatchedTopics returns the reason to refuse each topic in which an imported position is past the end.
+func (e logEnds) mismatchedTopics(imported []position) map[string]string {
+	reasons := map[string]string{}
+	for _, p := range imported {
+		end, isPast := e.exceededBy(p)
+		if !isPast || reasons[p.Topic] != "" {
+			continue
+		}
+
+		// The reason is also shown for the topic's other positions, so it has to say which one is at fault.
+		culprit := phrase.Group(p.Group)
+		if p.fileLine != "" {
+			culprit += " (" + p.fileLine + ")"
+		}
+		reasons[p.Topic] = fmt.Sprintf("offset %d of group %s is past the end of %s (log end offset %d); "+
+			"the offsets may come from another cluster, or the topic was recreated",
+			p.Offset, culprit, phrase.Partition(p.Topic, p.Partition), end)
+	}
+	return reasons
+}
+
+// clampToLogStart raises offsets below the log start offset to it, and prints notices. An out-of-range offset could
+// make a consumer skip to the end. If the log start offset is unknown, a position from --to is marked unavailable, and
+// a cloned or imported one is left unchanged.
+func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from origin, notices io.Writer) error {
+	if len(all) == 0 {
+		return nil
+	}
+	startOf, err := k.ListOffsets(ctx, remote.LogStart, topicsOf(all)...)
+	if err != nil {
+		return err
+	}
+
+	raised := 0
+	for i := range all {
+		p := &all[i]
+		start, err := startOf(p.Topic, p.Partition)
+		if err != nil {
+			if from == fromTarget {
+				p.unavailableErr = err
+			}
+			continue
+		}
+		if p.Offset >= start {
+			continue
+		}
+
+		raised++
+		if raised <= maxClampNotices {
+			phrase.Fprintf(notices, "%s: offset %d is before the start of the log; using %d\n",
+				phrase.Partition(p.Topic, p.Partition), p.Offset, start)
+		}
+		p.Offset = start
+	}
+
+	if raised > maxClampNotices {
+		phrase.Fprintf(notices, "using the start of the log for %s\n",
+			phrase.Quantity(raised-maxClampNotices, "more offset"))
+	}
+	return nil
+}
+
+// dropMissingPartitions removes the positions in partitions that are known not to exist. It reports each partition
+// once, however many groups have offsets in it.
+func (k *kafkaClient) dropMissingPartitions(
+	ctx context.Context, all []position, skips *skipped,
+) (kept []position, err error) {
+	topics, err := k.DescribeTopics(ctx, topicsOf(all))
+	if err != nil {
+		return nil, err
+	}
+
+	missing := map[string]bool{}
+	for _, p := range all {
+		topic := topics[p.Topic]
+		_, exists := topic.Partitions[p.Partition]
+		if exists || describeFailed(topic) {
+			kept = append(kept, p)
+		} else {
+			missing[phrase.Partition(p.Topic, p.Partition)] = true
+		}
+	}
+
+	if len(missing) > 0 {
+		names := slices.Sorted(maps.Keys(missing))
+		skips.add(strings.Join(names, ", "), fmt.Errorf("no such partition at %s", k.Label))
+	}
+	return kept, nil
+}
