@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
@@ -33,9 +32,10 @@ func addressFlags() []cli.Flag {
 // kafkaClient is the connection of a 'groups' subcommand.
 type kafkaClient struct {
 	*remote.Kafka
-	waitLimit    time.Duration // the effective --wait
-	server       *server       // nil until identify has run
-	adminMatches bool          // AdminAddr belongs to the same cluster, and serves the reports
+	// server is nil until identify has run.
+	server *server
+	// adminMatches is set by useAdmin if AdminAddr belongs to the same cluster. Reports then come from that address.
+	adminMatches bool
 }
 
 // newClient wraps the result of connecting.

@@ -2,7 +2,6 @@ package groups
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
@@ -11,7 +10,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -44,16 +42,6 @@ func (k *kafkaClient) describeFromBroker(ctx context.Context, c *subcommand.Invo
 		return nil, k.unknownGroupError(ctx, r.Group)
 	}
 	return r, observe.AddLag(ctx, k.Kafka, c.Stderr, r)
-}
-
-func (k *kafkaClient) unknownGroupError(ctx context.Context, id string) error {
-	return remote.NoGroupError(fmt.Sprintf("%s has no group %s%s", k.Label, phrase.Group(id), k.suggestGroup(ctx, id)))
-}
-
-// suggestGroup returns a "did you mean" hint for a mistyped group, or "" if no name is similar.
-func (k *kafkaClient) suggestGroup(ctx context.Context, typed string) string {
-	listed, _, _ := k.FindGroups(ctx, typed)
-	return phrase.DidYouMean(typed, listed.Groups())
 }
 
 // summarize returns a group's row in the list. Its lag is nil unless it is known in every partition that has a commit.

@@ -4,19 +4,15 @@ import (
 	"cmp"
 	"context"
 	"encoding/csv"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
-	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -226,39 +222,6 @@ func unreadableRow(r *report.Report, listed kadm.ListedGroup) report.GroupSummar
 	row.Members = -1
 	row.Offsets = -1
 	return row
-}
-
-// allGroups lists the applications' groups, and adds to missing those that it cannot list.
-func (k *kafkaClient) allGroups(ctx context.Context, missing *skipped) (_ kadm.ListedGroups, complete bool, _ error) {
-	listed, complete, err := k.Groups(ctx, missing.add)
-	if err != nil {
-		return nil, false, err
-	}
-	k.addUpstreamGroups(ctx, listed)
-	maps.DeleteFunc(listed, func(id string, _ kadm.ListedGroup) bool {
-		return strings.HasPrefix(id, settings.InternalGroupPrefix)
-	})
-	return listed, complete, nil
-}
-
-// addUpstreamGroups adds the groups that the sidecars know to be owned by the upstream cluster. A sidecar lists such a
-// group only if a broker does, and has no way to say that one has failed. Reading the group will tell.
-func (k *kafkaClient) addUpstreamGroups(ctx context.Context, listed kadm.ListedGroups) {
-	if k.server != nil && k.server.kind != currentSidecar {
-		return
-	}
-	var known report.List
-	result, _ := k.requestView(ctx, api.ListView, api.CommandClientID)
-	if result == nil || json.Unmarshal(result.Body, &known) != nil {
-		return
-	}
-
-	for _, g := range known.Groups {
-		_, isListed := listed[g.Group]
-		if !isListed && g.Home == remote.OwnerUpstream && g.Reason != report.ReasonShare {
-			listed[g.Group] = kadm.ListedGroup{Group: g.Group, Coordinator: remote.NoCoordinator}
-		}
-	}
 }
 
 func (l *listing) writeTable(c *subcommand.Invocation, w io.Writer, all *report.List) error {

@@ -78,7 +78,7 @@ func parsePeekFlags(c *subcommand.Invocation, targets selection) (seekTarget, er
 	case c.IsSet("value-file") && !namesRecord:
 		err = c.UsageError("--value-file requires one --topic TOPIC:PARTITION and --offset, without --count")
 	}
-	return seekTarget{offset: offset, relative: text[0] == '+' || text[0] == '-'}, err
+	return numericTarget(text, offset), err
 }
 
 // groupsPeek implements 'groups peek'.
@@ -100,7 +100,7 @@ func groupsPeek(c *subcommand.Invocation) error {
 		return err
 	}
 	for _, p := range result.Partitions {
-		if p.wanted = from.offset; from.relative {
+		if p.wanted = from.offset; from.kind == byDistance {
 			p.wanted = max(0, max(0, p.Committed)+from.offset)
 		}
 	}

@@ -3,52 +3,18 @@ package groups
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
-
-// undoPoint returns a time for 'groups undo' that includes every earlier commit and no later change. The history has
-// millisecond precision and undo includes the given millisecond, so undoPoint waits for the next one.
-func undoPoint() time.Time {
-	at := time.Now().Truncate(time.Millisecond)
-	time.Sleep(time.Millisecond)
-	return at
-}
-
-// groupsClone implements 'groups clone'.
-func groupsClone(c *subcommand.Invocation) error {
-	if len(c.Args) != 2 || c.Args[0] == c.Args[1] {
-		return c.UsageError("expected two different groups, FROM and TO")
-	}
-	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
-		if _, err := kafka.findGroup(ctx, c.Args[0]); err != nil {
-			return nil, err
-		}
-		committed, err := kafka.CommittedOffsets(ctx, c.Args[0])
-		if err != nil {
-			return nil, err
-		}
-		for _, o := range committed.Sorted() {
-			wanted = append(wanted, position{
-				Group: c.Args[1], Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata,
-			})
-		}
-		if len(wanted) == 0 {
-			return nil, fmt.Errorf("group %s has no committed offsets", phrase.Group(c.Args[0]))
-		}
-		return wanted, nil
-	}
-	return resetGroup(c, c.Args[1], fromGroup, positions)
-}
 
 // groupsSeek implements 'groups seek'.
 func groupsSeek(c *subcommand.Invocation) error {
@@ -64,16 +30,19 @@ func groupsSeek(c *subcommand.Invocation) error {
 	if err != nil {
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
-	if text := c.String("to"); target.listAt == nil && !target.relative && phrase.IsUnixTime(text) {
+
+	if text := c.String("to"); target.kind == toOffset && phrase.IsUnixTime(text) {
 		phrase.Fprintf(c.Stderr, "treating %s as an offset; for a Unix timestamp, use @%s\n", text, text)
 	}
-	if !target.timestamp.IsZero() {
+	if !target.at.IsZero() {
 		phrase.Fprintf(c.Stdout, "Seeking group %s to the first records at or after %s:\n\n",
-			phrase.Group(c.Args[0]), phrase.TimeArg(target.timestamp))
+			phrase.Group(c.Args[0]), phrase.TimeArg(target.at))
 	}
+
 	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
 		wanted, err := kafka.seekPositions(ctx, c.Args[0], selected, target, skips)
-		if target.relative && target.offset > 0 && len(wanted) > 1 {
+		skipsAhead := target.kind == byDistance && target.offset > 0
+		if skipsAhead && len(wanted) > 1 {
 			phrase.Fprintf(c.Stderr, "warning: --to %s skips records in each of %d partitions; "+
 				"to skip one bad record, use --topic %s:PARTITION\n", c.String("to"), len(wanted), wanted[0].Topic)
 		}
@@ -82,19 +51,16 @@ func groupsSeek(c *subcommand.Invocation) error {
 	return resetGroup(c, c.Args[0], fromTarget, positions)
 }
 
-// seekPositions returns the target's position in each selected partition.
+// seekPositions returns the target's position in each selected partition. An empty selection means --all-topics.
 func (k *kafkaClient) seekPositions(
 	ctx context.Context, id string, selected selection, target seekTarget, skips *skipped,
 ) (wanted []position, err error) {
+	// These two kinds of seek start from the group's offsets. Any other can also create a group.
 	var committed kadm.OffsetResponses
-	if target.relative || len(selected) == 0 {
-		if committed, err = k.CommittedOffsets(ctx, id); err != nil {
+	if target.kind == byDistance || len(selected) == 0 {
+		committed, err = k.offsetsOfExistingGroup(ctx, id)
+		if err != nil {
 			return nil, err
-		}
-		if len(committed) == 0 {
-			if _, err := k.findGroup(ctx, id); err != nil {
-				return nil, err
-			}
 		}
 	}
 
@@ -106,31 +72,49 @@ func (k *kafkaClient) seekPositions(
 		return nil, fmt.Errorf("group %s has no committed offsets; name its topics with --topic", phrase.Group(id))
 	}
 
-	find := func(string, int32) (int64, error) { return target.offset, nil }
-	if target.listAt != nil {
-		if find, err = k.ListOffsets(ctx, *target.listAt, partitions.topics()...); err != nil {
-			return nil, err
-		}
+	offsetOf, err := k.resolveTarget(ctx, target, partitions.topics(), committed)
+	if err != nil {
+		return nil, err
 	}
-
-	for _, p := range partitions {
-		offset, err := find(p.Topic, p.Partition)
-		current, hasOffset := committed.Lookup(p.Topic, p.Partition)
-		if target.relative {
-			offset += current.At
+	for _, partition := range partitions {
+		offset, err := offsetOf(partition.Topic, partition.Partition)
+		p := position{Group: id, Topic: partition.Topic, Partition: partition.Partition, Offset: offset}
+		if err != nil {
+			skips.addPartition(p, "%v", err)
+			continue
 		}
-
-		w := position{Group: id, Topic: p.Topic, Partition: p.Partition, Offset: offset}
-		switch {
-		case err != nil:
-			skips.addPartition(w, "%v", err)
-		case target.relative && !hasOffset:
-			skips.addPartition(w, "no committed offset to shift")
-		default:
-			wanted = append(wanted, w)
-		}
+		wanted = append(wanted, p)
 	}
 	return wanted, nil
+}
+
+// offsetsOfExistingGroup is like CommittedOffsets, but fails for an unknown group, which only seems to have no offsets.
+func (k *kafkaClient) offsetsOfExistingGroup(ctx context.Context, id string) (kadm.OffsetResponses, error) {
+	committed, err := k.CommittedOffsets(ctx, id)
+	if err == nil && len(committed) == 0 {
+		_, err = k.findGroup(ctx, id)
+	}
+	return committed, err
+}
+
+// resolveTarget returns a function that finds the target's offset in a partition of the topics.
+func (k *kafkaClient) resolveTarget(
+	ctx context.Context, target seekTarget, topics []string, committed kadm.OffsetResponses,
+) (remote.OffsetLookup, error) {
+	switch target.kind {
+	case toOffset:
+		return func(string, int32) (int64, error) { return target.offset, nil }, nil
+	case byDistance:
+		return func(topic string, partition int32) (int64, error) {
+			current, exists := committed.Lookup(topic, partition)
+			if !exists {
+				return noOffset, errors.New("no committed offset to shift")
+			}
+			return current.At + target.offset, nil
+		}, nil
+	default:
+		return k.ListOffsets(ctx, target.timestamp, topics...)
+	}
 }
 
 // partitionsToSeek lists each selected partition once, or fails if one does not exist. As in kafka-consumer-groups,
@@ -145,16 +129,10 @@ func (k *kafkaClient) partitionsToSeek(
 		return partitions, nil
 	}
 
-	topics, err := k.DescribeTopics(ctx, selected.topics())
+	topics, err := k.describeSelected(ctx, selected)
 	if err != nil {
 		return nil, err
 	}
-	for _, t := range selected {
-		if err := k.checkTarget(ctx, t, topics[t.Topic]); err != nil {
-			return nil, err
-		}
-	}
-
 	for _, name := range selected.topics() {
 		for _, p := range topics[name].Partitions.Sorted() {
 			if selected.covers(name, p.Partition) {
@@ -165,113 +143,51 @@ func (k *kafkaClient) partitionsToSeek(
 	return partitions, nil
 }
 
-// seekTarget is the value of --to: an absolute offset, a relative one, or one that the leader looks up.
+// seekTarget is the value of --to.
 type seekTarget struct {
-	offset    int64
-	relative  bool
-	timestamp time.Time // zero unless seeking by timestamp
-	listAt    *int64    // the timestamp for ListOffsets, if the offset must be looked up
+	kind targetKind
+	// offset is the offset of toOffset, or the distance of byDistance.
+	offset int64
+	// timestamp is what ListOffsets looks up for toLogBoundary and toTime.
+	timestamp int64
+	// at is the time of toTime, for messages.
+	at time.Time
 }
 
-func parseTarget(text string, now time.Time) (t seekTarget, err error) {
+type targetKind int
+
+const (
+	toOffset      targetKind = iota // an absolute offset
+	byDistance                      // +N or -N from the committed offset
+	toLogBoundary                   // earliest or latest
+	toTime                          // the first record at or after a time
+)
+
+// parseTarget parses --to. A plain number is always an offset, even if it could be a Unix time.
+func parseTarget(text string, now time.Time) (seekTarget, error) {
 	switch text {
 	case "earliest":
-		return seekTarget{listAt: new(remote.LogStart)}, nil
+		return seekTarget{kind: toLogBoundary, timestamp: remote.LogStart}, nil
 	case "latest":
-		return seekTarget{listAt: new(remote.LogEnd)}, nil
+		return seekTarget{kind: toLogBoundary, timestamp: remote.LogEnd}, nil
 	}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
-		return seekTarget{offset: n, relative: text[0] == '+' || text[0] == '-'}, nil
+		return numericTarget(text, n), nil
 	}
+
 	at, err := phrase.ParseTime(text, now)
 	if err != nil {
-		return t, fmt.Errorf("%w; also accepted: earliest, latest, an offset, +N or -N", err)
+		return seekTarget{}, fmt.Errorf("%w; also accepted: earliest, latest, an offset, +N or -N", err)
 	}
-	return seekTarget{timestamp: at, listAt: new(max(0, at.UnixMilli()))}, nil
+
+	// To ListOffsets, a negative timestamp is not a time before 1970, but a code such as remote.LogEnd.
+	return seekTarget{kind: toTime, at: at, timestamp: max(0, at.UnixMilli())}, nil
 }
 
-// findGroup returns the listing of the named group, or an error if it does not exist.
-func (k *kafkaClient) findGroup(ctx context.Context, name string) (kadm.ListedGroup, error) {
-	all, conclusive, err := k.FindGroups(ctx, name)
-	if err != nil {
-		return kadm.ListedGroup{}, err
+// numericTarget returns the target for the number n, which the user has written as text. A sign makes it a distance.
+func numericTarget(text string, n int64) seekTarget {
+	if strings.HasPrefix(text, "+") || strings.HasPrefix(text, "-") {
+		return seekTarget{kind: byDistance, offset: n}
 	}
-	found, exists := all[name]
-	found.Group = name
-	if !exists && !conclusive {
-		described, err := lookup.Describe(ctx, k.Raw, name)
-		if err != nil {
-			return found, k.DescribeError(name, err)
-		}
-		exists = described.Type != api.NoGroup
-	}
-
-	if !exists {
-		return found, fmt.Errorf("%s has no group %s%s A sidecar lists only groups that have been used through the "+
-			"sidecars; for other groups, set --bootstrap to the upstream cluster",
-			k.Label, phrase.Group(name), cmp.Or(phrase.DidYouMean(name, all.Groups()), "."))
-	}
-	return found, nil
-}
-
-// groupsDelete implements 'groups delete'.
-func groupsDelete(c *subcommand.Invocation) error {
-	name, err := groupArg(c)
-	if err != nil {
-		return err
-	}
-	ctx, kafka, done, err := connectGroups(c)
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := waitUntilEmpty(ctx, c, kafka, name); err != nil {
-		return err
-	}
-	known, err := kafka.findGroup(ctx, name)
-	if err != nil {
-		return err
-	}
-	members, err := kafka.Members(ctx, known)
-	if err != nil {
-		return err
-	}
-	if len(members) > 0 {
-		return fmt.Errorf("cannot delete %s: %w", phrase.Group(name), kafka.inUseError(ctx, c, name, members, ""))
-	}
-	committed, err := kafka.CommittedOffsets(ctx, name)
-	if err != nil {
-		return err
-	}
-	var changes []change
-	for _, o := range committed.Sorted() {
-		deleted := position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: -1}
-		changes = append(changes, change{position: deleted, oldOffset: o.At})
-	}
-	writeChanges(c.Stdout, changes)
-	if !c.Bool("execute") {
-		phrase.Fprintf(c.Stdout, "Group %s and its %s would be deleted. %s\n",
-			phrase.Group(name), phrase.Quantity(len(changes), "offset"), subcommand.DryRunNotice(true))
-		return nil
-	}
-	before := undoPoint()
-	if err := kafka.DeleteGroup(ctx, name); err != nil {
-		return kafka.WrapErr("deleting group "+phrase.Group(name), err)
-	}
-	listed, _, err := kafka.FindGroups(ctx, name)
-	if err != nil {
-		return err
-	}
-	if _, exists := listed[name]; exists {
-		return fmt.Errorf("group %s was deleted, but a client has recreated it", phrase.Group(name))
-	}
-	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
-	if len(changes) > 0 && kafka.undoRestores(ctx, c, changes, before) {
-		phrase.Fprintf(c.Stdout, "To undo, run '%s' within a day.\n"+
-			"Once the history is thinned or compacted, only the table above has the exact values.\n",
-			undoCommand(c, &historyQuery{group: name}, before))
-	} else if len(changes) > 0 {
-		phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, changes))
-	}
-	return nil
+	return seekTarget{kind: toOffset, offset: n}
 }

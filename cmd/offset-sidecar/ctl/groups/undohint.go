@@ -89,3 +89,11 @@ func restoreCommand(c *subcommand.Invocation, changes []change) string {
 	}
 	return string(text) + " | offset-sidecar groups import" + remote.ExecuteFlags(c) + " -"
 }
+
+// undoPoint returns a time for 'groups undo' that includes every earlier commit and no later change. The history has
+// millisecond precision and undo includes the given millisecond, so undoPoint waits for the next one.
+func undoPoint() time.Time {
+	at := time.Now().Truncate(time.Millisecond)
+	time.Sleep(time.Millisecond)
+	return at
+}

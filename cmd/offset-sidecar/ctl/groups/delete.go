@@ -1,0 +1,98 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// groupsDelete implements 'groups delete'.
+func groupsDelete(c *subcommand.Invocation) error {
+	name, err := groupArg(c)
+	if err != nil {
+		return err
+	}
+	ctx, kafka, done, err := connectGroups(c)
+	if err != nil {
+		return err
+	}
+	defer done()
+
+	if err := waitUntilEmpty(ctx, c, kafka, name); err != nil {
+		return err
+	}
+	changes, err := kafka.planDeletion(ctx, c, name)
+	if err != nil {
+		return err
+	}
+
+	writeChanges(c.Stdout, changes)
+	if !c.Bool("execute") {
+		phrase.Fprintf(c.Stdout, "Group %s and its %s would be deleted. %s\n",
+			phrase.Group(name), phrase.Quantity(len(changes), "offset"), subcommand.DryRunNotice(true))
+		return nil
+	}
+
+	before := undoPoint()
+	if err := kafka.deleteAndVerify(ctx, name); err != nil {
+		return err
+	}
+	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
+	if len(changes) == 0 {
+		return nil
+	}
+
+	if kafka.undoRestores(ctx, c, changes, before) {
+		phrase.Fprintf(c.Stdout, "To undo, run '%s' within a day.\n"+
+			"Once the history is thinned or compacted, only the table above has the exact values.\n",
+			undoCommand(c, &historyQuery{group: name}, before))
+	} else {
+		phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, changes))
+	}
+	return nil
+}
+
+// planDeletion returns a change to noOffset for each of a group's offsets. The group must exist and have no members.
+func (k *kafkaClient) planDeletion(ctx context.Context, c *subcommand.Invocation, name string) ([]change, error) {
+	listed, err := k.findGroup(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	members, err := k.Members(ctx, listed)
+	if err != nil {
+		return nil, err
+	}
+	if len(members) > 0 {
+		return nil, fmt.Errorf("cannot delete %s: %w", phrase.Group(name), k.inUseError(ctx, c, name, members, ""))
+	}
+
+	committed, err := k.CommittedOffsets(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	var changes []change
+	for _, o := range committed.Sorted() {
+		deleted := position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: noOffset}
+		changes = append(changes, change{position: deleted, oldOffset: o.At})
+	}
+	return changes, nil
+}
+
+// deleteAndVerify deletes a group, and checks that it is gone. A consumer that is not a member, and so does not prevent
+// the deletion, brings the group back with its next commit.
+func (k *kafkaClient) deleteAndVerify(ctx context.Context, name string) error {
+	if err := k.DeleteGroup(ctx, name); err != nil {
+		return k.WrapErr("deleting group "+phrase.Group(name), err)
+	}
+
+	listed, _, err := k.FindGroups(ctx, name)
+	if err != nil {
+		return err
+	}
+	if _, exists := listed[name]; exists {
+		return fmt.Errorf("group %s was deleted, but a client has recreated it", phrase.Group(name))
+	}
+	return nil
+}

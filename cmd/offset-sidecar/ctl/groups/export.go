@@ -1,0 +1,170 @@
+package groups
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// brokerProbeTimeout limits reachesBroker. It can be short, because the connection is already open.
+const brokerProbeTimeout = 2 * time.Second
+
+// groupsExport implements 'groups export'.
+func groupsExport(c *subcommand.Invocation) error {
+	format, err := formatOf(c, c.String("output"))
+	if err != nil {
+		return err
+	}
+	ctx, kafka, done, err := connectGroups(c)
+	if err != nil {
+		return err
+	}
+	defer done()
+
+	var skips skipped
+	all, err := kafka.exportPositions(ctx, c, &skips)
+	if err != nil {
+		return err
+	}
+	if format == "json" {
+		all = dropNonUTF8Groups(all, &skips)
+	}
+
+	if c.String("output") == "" {
+		return cmp.Or(writePositions(c.DataOutput(), format, all), skips.err(len(all) > 0))
+	}
+
+	// An export that has failed entirely must not replace the previous backup with an empty file.
+	if len(all) == 0 && len(skips) > 0 {
+		return skips.totalFailure()
+	}
+
+	var content bytes.Buffer
+	if err := writePositions(&content, format, all); err != nil {
+		return err
+	}
+	if err := writeOutputFile(c.String("output"), content.Bytes()); err != nil {
+		return fmt.Errorf("--output: %w", err)
+	}
+
+	phrase.Fprintf(c.Stdout, "Exported %s of %s to %s\n",
+		phrase.Quantity(len(all), "offset"), phrase.Quantity(len(byGroup(all)), "group"), c.String("output"))
+	return skips.err(len(all) > 0)
+}
+
+// dropNonUTF8Groups removes the positions whose group id JSON would alter, so that an import would miss the group.
+func dropNonUTF8Groups(all []position, skips *skipped) (kept []position) {
+	for _, p := range all {
+		if !utf8.ValidString(p.Group) {
+			skips.addPartition(p, "the group id is not valid UTF-8, which JSON requires; use --format csv")
+			continue
+		}
+		kept = append(kept, p)
+	}
+	return kept
+}
+
+// formatOf returns --format, or else the format that the file name implies.
+func formatOf(c *subcommand.Invocation, path string) (string, error) {
+	format := c.String("format")
+	if format == "" {
+		if strings.HasSuffix(path, ".json") {
+			return "json", nil
+		}
+		return "csv", nil
+	}
+
+	if err := settings.OneOf(format, "csv", "json"); err != nil {
+		return "", exit.UsageError(fmt.Errorf("--format %q: %w", format, err))
+	}
+	return format, nil
+}
+
+func writePositions(w io.Writer, format string, all []position) error {
+	var rows []offsetfile.Position
+	for _, p := range all {
+		rows = append(rows, offsetfile.Position{
+			Group: p.Group, Topic: p.Topic, Partition: p.Partition, Offset: p.Offset, Metadata: p.Metadata,
+		})
+	}
+	return offsetfile.Write(w, format, rows)
+}
+
+// exportPositions returns the positions that 'groups export' writes. During an upstream outage, those are the ones that
+// the sidecars have stored.
+func (k *kafkaClient) exportPositions(
+	ctx context.Context, c *subcommand.Invocation, skips *skipped,
+) ([]position, error) {
+	patterns := c.StringSlice("group")
+	progress := c.Progress("groups read")
+
+	// An interrupted probe is no sign of an outage. The fetch then reports the interruption.
+	if k.reachesBroker(ctx) || ctx.Err() != nil {
+		all, err := k.fetchPositions(ctx, patterns, skips, progress)
+		if err != nil {
+			return nil, err
+		}
+
+		// A sidecar keeps the offsets of a deleted topic for a while.
+		return k.dropMissingPartitions(ctx, all, skips)
+	}
+
+	fmt.Fprintln(c.Stderr, "warning: the upstream cluster is unreachable, so these are the offsets that the sidecars "+
+		"have stored; groups whose offsets are kept upstream, and changes made directly in Kafka, are missing")
+	stored, err := newClient(k.WithClientID(api.StoredOffsetsClientID))
+	if err != nil {
+		return nil, err
+	}
+	defer stored.Close()
+	return stored.fetchPositions(ctx, patterns, skips, progress)
+}
+
+// reachesBroker reports whether a request that a sidecar always forwards gets a response.
+func (k *kafkaClient) reachesBroker(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, brokerProbeTimeout)
+	defer cancel()
+	_, err := k.Raw.AskSeed(ctx, kmsg.NewPtrListOffsetsRequest())
+	return err == nil
+}
+
+// fetchPositions returns the committed offsets of the groups that match patterns.
+func (k *kafkaClient) fetchPositions(
+	ctx context.Context, patterns []string, skips *skipped, progress func(done, of int),
+) (all []position, err error) {
+	listed, err := k.listMatching(ctx, patterns, skips)
+	if err != nil {
+		return nil, err
+	}
+
+	ids := listed.Groups()
+	committed := make([]kadm.OffsetResponses, len(ids))
+	errs := make([]error, len(ids))
+	err = k.ReadGroups(ctx, listed, progress, func(i int, coordinator api.Upstream) {
+		committed[i], errs[i] = k.CommittedOffsetsFrom(ctx, coordinator, ids[i])
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	for i, id := range ids {
+		if errs[i] != nil {
+			skips.add(phrase.Group(id), errs[i])
+		}
+		all = append(all, positionsOf(id, committed[i])...)
+	}
+	return all, nil
+}

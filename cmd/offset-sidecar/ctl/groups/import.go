@@ -1,0 +1,148 @@
+package groups
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// groupsImport implements 'groups import'. If any part of the file is ambiguous, nothing is changed.
+func groupsImport(c *subcommand.Invocation) error {
+	isFromFile := len(c.Args) == 1 && c.String("from") == ""
+	isFromCluster := len(c.Args) == 0 && c.String("from") != ""
+	if !isFromFile && !isFromCluster {
+		return c.UsageError("expected either one FILE or --from HOST:PORT")
+	}
+	if isFromFile && c.IsSet("from-config") {
+		return c.UsageError("--from-config needs --from HOST:PORT")
+	}
+	if err := checkLiveFlags(c); err != nil {
+		return err
+	}
+
+	read := readImportFile
+	if isFromCluster {
+		read = readImportCluster
+	}
+	var skips skipped
+	wanted, err := read(c, &skips)
+	if err != nil {
+		return err
+	}
+
+	ctx, kafka, done, err := connectGroups(c)
+	if err != nil {
+		return err
+	}
+	defer done()
+
+	// This reports a missing partition once, where applyPositions reports it for each group and line of a file.
+	if isFromCluster {
+		wanted, err = kafka.dropMissingPartitions(ctx, wanted, &skips)
+		if err != nil {
+			return err
+		}
+	}
+
+	ids := slices.Sorted(maps.Keys(byGroup(wanted)))
+	if err := waitUntilEmpty(ctx, c, kafka, ids...); err != nil {
+		return err
+	}
+	return applyPositions(ctx, c, kafka, wanted, fromImport, &skips)
+}
+
+// readImportCluster returns the positions to import from the cluster at --from.
+func readImportCluster(c *subcommand.Invocation, skips *skipped) ([]position, error) {
+	ctx, stop := c.Interruptible()
+	defer stop()
+	source, err := newClient(remote.ConnectWithFile(ctx, c, "--from", c.String("from")))
+	if err != nil {
+		return nil, err
+	}
+	defer source.Close()
+
+	all, err := source.fetchPositions(ctx, c.StringSlice("group"), skips, c.Progress("groups read"))
+
+	// A signal has to end the import here, because the context that the caller creates next will not see it.
+	return all, cmp.Or(err, ctx.Err())
+}
+
+// readImportFile returns the positions to import from FILE, and prints how many rows it has read and ignored.
+func readImportFile(c *subcommand.Invocation, skips *skipped) ([]position, error) {
+	format, err := importFormat(c)
+	if err != nil {
+		return nil, err
+	}
+	path, content, err := c.ReadFile(c.Args[0])
+	if err != nil {
+		return nil, err
+	}
+	patterns := c.StringSlice("group")
+	rows, uncommittedRows, err := offsetfile.Read(path, content, format, defaultGroup(patterns))
+	if err != nil {
+		return nil, err
+	}
+
+	var all []position
+	for _, row := range rows {
+		all = append(all, position{
+			Group: row.Group, Topic: row.Topic, Partition: row.Partition, Offset: row.Offset, Metadata: row.Metadata,
+			fileLine: row.FileLine,
+		})
+	}
+	phrase.Fprintf(c.Stdout, "%s: %s in %s",
+		path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(byGroup(all)), "group"))
+	if uncommittedRows > 0 {
+		phrase.Fprintf(c.Stdout, "; ignored %s without an offset", phrase.Quantity(uncommittedRows, "more row"))
+	}
+
+	// Kafka's tools list the sidecars' internal groups too.
+	all = slices.DeleteFunc(all, func(p position) bool {
+		return strings.HasPrefix(p.Group, settings.InternalGroupPrefix)
+	})
+	if internal := len(rows) - len(all); internal > 0 {
+		phrase.Fprintf(c.Stdout, "; ignored %s of the sidecars' internal groups", phrase.Quantity(internal, "row"))
+	}
+
+	unmatched := unmatchedPatterns(patterns, slices.Collect(maps.Keys(byGroup(all))), path, "")
+	all = slices.DeleteFunc(all, func(p position) bool { return !matchesAny(patterns, p.Group) })
+	if len(patterns) > 0 {
+		phrase.Fprintf(c.Stdout, "; %d selected by --group", len(all))
+	}
+	fmt.Fprintln(c.Stdout)
+
+	if len(all) == 0 {
+		return nil, cmp.Or(unmatched.totalFailure(), fmt.Errorf("%s contains no offsets", path))
+	}
+	*skips = append(*skips, unmatched...)
+	return all, nil
+}
+
+// importFormat returns the format of FILE, or "" if it has to be detected from the content.
+func importFormat(c *subcommand.Invocation) (string, error) {
+	format := c.String("format")
+	if format == "" && strings.HasSuffix(c.Args[0], ".json") {
+		return "json", nil
+	}
+	if err := settings.OneOf(format, "", "csv", "json", "bytes"); err != nil {
+		return "", exit.UsageError(fmt.Errorf("--format %q: must be csv, json or bytes", format))
+	}
+	return format, nil
+}
+
+// defaultGroup returns the group for rows that name none. It is "" unless the patterns name exactly one.
+func defaultGroup(patterns []string) string {
+	if len(patterns) == 1 && !hasWildcard(patterns[0]) {
+		return patterns[0]
+	}
+	return ""
+}
