@@ -3,13 +3,9 @@ package groups
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
@@ -19,8 +15,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 )
 
@@ -44,52 +38,6 @@ func newClient(k *remote.Kafka, err error) (*kafkaClient, error) {
 		return nil, err
 	}
 	return &kafkaClient{Kafka: k}, nil
-}
-
-// server is what responds at --bootstrap.
-type server struct {
-	kind serverKind
-	api.SidecarInfo
-}
-
-type serverKind int
-
-const (
-	plainBroker  serverKind = iota
-	olderSidecar            // it serves reports only on its admin port, and hides Kafka's offsets topic
-	currentSidecar
-)
-
-// identify returns what k is connected to. id is the command's group, which the login may be limited to.
-func (k *kafkaClient) identify(ctx context.Context, id string) (*server, error) {
-	if k.server != nil {
-		return k.server, nil
-	}
-	s := &server{}
-	if result, _ := k.requestView(ctx, api.SidecarView, id); result != nil {
-		s.kind, k.server = currentSidecar, s
-		return s, json.Unmarshal(result.Body, &s.SidecarInfo)
-	}
-	if k.predatesControl(ctx) { // in front of such a broker, only a sidecar's ports give it away
-		var sidecar status.Sidecar
-		metadata, _ := k.BrokerMetadata(ctx)
-		if admin.FetchJSON(k.AdminAddr, "/status", &sidecar) == nil && servesPorts(&sidecar, metadata.Brokers) {
-			s.kind = olderSidecar
-		}
-	} else {
-		switch _, err := k.validate(ctx, id, nil); {
-		case err == nil || errors.Is(err, kerr.GroupIDNotFound) || strings.HasPrefix(err.Error(), sidecarDenialPrefix):
-			s.kind = olderSidecar
-		case errors.Is(err, errNoControl):
-			if owners, _ := k.RequestOwners(ctx, remote.OwnerSidecars, []string{id}, true); owners[id] != "" {
-				s.kind = olderSidecar
-			}
-		case !isRefusal(err):
-			return nil, err
-		}
-	}
-	k.server = s
-	return s, nil
 }
 
 // connectGroups connects to the cluster at --bootstrap or --admin. The first signal cancels ctx, and done frees both.
@@ -180,13 +128,6 @@ func (k *kafkaClient) useAdmin(ctx context.Context, c *subcommand.Invocation, si
 			"set only --bootstrap, to the one that you mean", k.AdminAddr, k.Label))
 	}
 	return nil
-}
-
-// servesPorts reports whether the advertised brokers are ports of this sidecar.
-func servesPorts(sidecar *status.Sidecar, brokers kadm.BrokerDetails) bool {
-	return slices.ContainsFunc(brokers, func(b kadm.BrokerDetail) bool {
-		return settings.PortOf(sidecar.Upstream.Listeners[strconv.Itoa(int(b.NodeID))]) == strconv.Itoa(int(b.Port))
-	})
 }
 
 // findAdmin looks for an older sidecar's admin port at the configured address.

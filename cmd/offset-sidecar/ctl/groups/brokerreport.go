@@ -24,7 +24,7 @@ func (k *kafkaClient) describeGroup(ctx context.Context, coordinator api.Upstrea
 	}
 	r.AddUncommittedPartitions()
 	if k.server.kind != plainBroker {
-		owners, _ := k.RequestOwners(ctx, remote.OwnerSidecars, []string{id}, true)
+		owners, _ := k.queryOwners(ctx, id)
 		r.Home = remote.OwnerSidecars
 		if owners[id] != "" { // a group that cannot migrate is refused
 			r.Home = command.ParseOwnership(new(owners[id])).Home

@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -9,225 +8,302 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 const (
 	logCheckInterval = time.Second
-	maxEmptyTail     = 100 // offsets; a longer tail is assumed to have records
 	deletedFailure   = "the topic was deleted or truncated during the seek"
+
+	// maxEmptyTail is the most offsets that are searched for a record. A longer tail is assumed to have one.
+	maxEmptyTail = 100
 
 	// rejoinGrace is how long a seek waits for a topic's last subscriber to come back, as one that crash-loops does.
 	rejoinGrace = 30 * time.Second
 )
 
-// liveSeek is the seek of one running group.
+// liveSeek is the seek of one running group. It is sent with start, followed with refresh, and ended with stopWaiting.
 type liveSeek struct {
 	progress
 	cmd        group.Command
 	partitions []*partitionSeek
-	state      *group.Description // the last one received
 
-	undoTo       time.Time            // just before the seek
-	subscribedAt map[string]time.Time // by topic: when it last had a subscriber
+	// state is the last one received. It is outdated if lastPollFailed is set.
+	state          *group.Description
+	lastPollFailed bool
+	// subscribedAt is when each topic was last seen to have a subscriber.
+	subscribedAt map[string]time.Time
 	logCheckedAt time.Time
-	unreachable  bool // the last poll failed
+
+	// undoTo is the time that 'groups undo' must restore to revert the seek.
+	undoTo time.Time
 }
 
-// partitionSeek is what is known about the seek in one partition. It has ended once result or failure is set.
-type partitionSeek struct {
-	group.Seek
-	owner   *group.MemberName // the last one seen, or nil
-	result  string            // how it has succeeded
-	failure string            // why it has not, and what to do
+// newLiveSeek returns a seek that has not been sent yet, given the group's state and offsets.
+func newLiveSeek(
+	c *subcommand.Invocation, id string, cmd group.Command, state *group.Description, committed kadm.OffsetResponses,
+) *liveSeek {
+	s := &liveSeek{progress: newProgress(c, id), cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
+	earlierSeeks := seeksByPartition(state)
+	for _, target := range cmd.Targets {
+		partition := partitionOf(target)
 
-	checkedEnd int64 // the log end offset at the last check, or -1
-}
+		// After a recent backward seek, the consumer's last commit may be deferred, and so not be stored yet.
+		from := int64(noOffset)
+		if stored, exists := committed.Lookup(target.Topic, target.Partition); exists {
+			from = max(stored.At, earlierSeeks[partition].Deferred)
+		}
+		s.partitions = append(s.partitions, newPartitionSeek(target, from, ownerOf(state, partition)))
 
-func (p *partitionSeek) id() group.Partition {
-	return group.Partition{Topic: p.Topic, Index: p.Partition}
-}
-
-func (p *partitionSeek) ownerName() string {
-	if p.owner == nil {
-		return "its consumer"
+		if hasSubscriber(state, target.Topic) {
+			s.subscribedAt[target.Topic] = time.Now()
+		}
 	}
-	return p.owner.String()
+	return s
+}
+
+func seeksByPartition(state *group.Description) map[group.Partition]group.Seek {
+	seeks := map[group.Partition]group.Seek{}
+	for _, seek := range state.Control.Seeks {
+		seeks[partitionOf(seek.Target)] = seek
+	}
+	return seeks
 }
 
 // pending returns the partitions in which the seek has not ended.
 func (s *liveSeek) pending() []*partitionSeek {
-	return slices.DeleteFunc(slices.Clone(s.partitions), func(p *partitionSeek) bool {
-		return p.result != "" || p.failure != ""
-	})
+	return slices.DeleteFunc(slices.Clone(s.partitions), func(p *partitionSeek) bool { return p.outcome != seekPending })
 }
 
-// start sends the command.
-func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.Time) error {
-	before := undoPoint()
-	d, err := kafka.execute(ctx, deadline, s.group, &s.cmd)
-	if isRefusal(err) { // perhaps only of a repetition, after the first response was lost
-		now, _ := kafka.validate(ctx, s.group, nil)
-		isOurs := func(seek group.Seek) bool { return seek.Command == s.cmd.ID }
-		if now != nil && slices.ContainsFunc(now.Control.Seeks, isOurs) {
-			d, err = now, nil
-		}
+func (s *liveSeek) isPending() bool { return len(s.pending()) > 0 }
+
+func (s *liveSeek) isPaused(p *partitionSeek) bool { return s.state.Control.Pauses.Has(p.id()) }
+
+// changes returns the seek as one change for each partition, whatever its outcome.
+func (s *liveSeek) changes() (all []change) {
+	for _, p := range s.partitions {
+		all = append(all, p.asChange(s.group))
 	}
+	return all
+}
+
+// start sends the command, and takes in the first report.
+func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.Time) error {
+	beforeSending := undoPoint()
+	state, err := s.send(ctx, kafka, deadline)
 	if err != nil {
 		return err
 	}
-	s.observe(d)
-	// The history uses the sidecar's clock. In the first two phases, Since is no later than the write.
+	s.observe(state)
+
+	// The history uses the sidecar's clock, so its time is better than ours. But only in the first two phases is Since
+	// no later than the write. An undo includes its own millisecond, so it needs the one before.
 	var times []time.Time
 	for _, p := range s.partitions {
 		if p.Phase == group.Withheld || p.Phase == group.Written {
 			times = append(times, time.UnixMilli(p.Since-1))
 		} else {
-			times = append(times, before)
+			times = append(times, beforeSending)
 		}
 	}
 	s.undoTo = slices.MinFunc(times, time.Time.Compare)
 	return nil
 }
 
+// send returns the group's state once the sidecars have accepted the command.
+func (s *liveSeek) send(ctx context.Context, kafka *kafkaClient, deadline time.Time) (*group.Description, error) {
+	state, err := kafka.execute(ctx, deadline, s.group, &s.cmd)
+	if !isRefusal(err) {
+		return state, err
+	}
+
+	// The sidecars may have refused only a retry, after accepting an attempt whose response was lost.
+	state, _ = kafka.groupStateWithRetries(ctx, s.group)
+	isOurs := func(seek group.Seek) bool { return seek.Command == s.cmd.ID }
+	if state != nil && slices.ContainsFunc(state.Control.Seeks, isOurs) {
+		return state, nil
+	}
+	return nil, err
+}
+
 // refresh polls the group, and the logs of the partitions that are still pending.
 func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
-	d, err := s.poll(ctx, kafka)
-	if err != nil {
+	state, lastingErr := s.poll(ctx, kafka)
+	s.lastPollFailed = state == nil
+	if lastingErr != nil {
 		for _, p := range s.pending() {
-			p.failure = err.Error()
+			p.fail(lastingErr.Error())
 		}
 	}
-	if s.unreachable = d == nil; s.unreachable {
+	if s.lastPollFailed {
 		return
 	}
-	if changed := s.observe(d); changed || time.Since(s.logCheckedAt) >= logCheckInterval {
+
+	hasAdvanced := s.observe(state)
+	if hasAdvanced || time.Since(s.logCheckedAt) >= logCheckInterval {
 		s.checkLogs(ctx, kafka)
 		s.logCheckedAt = time.Now()
 	}
 }
 
 // observe updates the pending partitions from the group's state and prints their progress. It reports whether one has
-// reached another phase.
-func (s *liveSeek) observe(d *group.Description) bool {
-	s.state = d
-	if removed := d.Control.Removed; len(removed) > 0 {
-		s.update("removed", fmt.Sprintf("removed %s, which did not respond within --release-timeout; "+
+// taken another step.
+func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
+	s.state = state
+	if removed := state.Control.Removed; len(removed) > 0 {
+		s.announce("removed", fmt.Sprintf("removed %s, which did not respond within --release-timeout; "+
 			"restart any that is blocked", memberNames(removed)))
 	}
-	seeks, reached := map[group.Partition]group.Seek{}, map[group.SeekPhase][]string{}
-	for _, seek := range d.Control.Seeks {
-		seeks[group.Partition{Topic: seek.Topic, Index: seek.Partition}] = seek
-	}
-	phases := []group.SeekPhase{group.Withheld, group.Written, group.Fetched, group.Committed}
+
+	reports := seeksByPartition(state)
+	takenBy := map[seekStep][]string{}
 	for _, p := range s.pending() {
-		seek, exists := seeks[p.id()]
+		reported, exists := reports[p.id()]
 		switch {
 		case !exists:
-			p.failure = "the sidecars no longer have the seek; check the group's offsets, and repeat the command"
-		case seek.Command != s.cmd.ID:
-			p.failure = "a newer seek has replaced this one; see 'offset-sidecar groups describe " +
-				phrase.GroupArgs(s.group) + "'"
+			p.fail("the sidecars no longer have the seek; check the group's offsets, and repeat the command")
+		case reported.Command != s.cmd.ID:
+			p.fail("a newer seek has replaced this one; see 'offset-sidecar groups describe " +
+				phrase.GroupArgs(s.group) + "'")
 		default:
-			// A poll can miss a phase.
-			for i := slices.Index(phases, p.Phase) + 1; i <= slices.Index(phases, seek.Phase); i++ {
-				reached[phases[i]] = append(reached[phases[i]], phrase.Partition(p.Topic, p.Partition))
+			taken := p.advance(reported, ownerOf(state, p.id()))
+			for _, step := range taken {
+				takenBy[step] = append(takenBy[step], phrase.Partition(p.Topic, p.Partition))
 			}
-			p.Seek, p.owner = seek, cmp.Or(ownerOf(d, p.id()), p.owner)
 			s.judge(p, rejoinGrace)
 		}
 	}
-	for i, text := range []string{"revoking", "revoked and written", "fetched", "committed"} {
-		if names := reached[phases[i]]; len(names) > 0 {
-			s.update("phase", phrase.ShortList(names, " and ")+" "+text)
+
+	for _, step := range seekSteps {
+		if names := takenBy[step]; len(names) > 0 {
+			s.announce("phase", phrase.ShortList(names, " and ")+" "+step.text)
 		}
 	}
 	if slices.ContainsFunc(s.pending(), func(p *partitionSeek) bool { return p.Phase == group.Withheld }) {
-		s.members(d)
+		s.announceBlockers(state)
 	}
-	return len(reached) > 0
+	return len(takenBy) > 0
 }
 
-// judge ends the seek in a partition if the group's state decides it.
+// judge ends the seek in a partition if the group's state decides it. grace is how long to wait for a subscriber.
 func (s *liveSeek) judge(p *partitionSeek, grace time.Duration) {
-	subscribed := hasSubscriber(s.state, p.Topic)
-	if subscribed {
+	isSubscribed := hasSubscriber(s.state, p.Topic)
+	if isSubscribed {
 		s.subscribedAt[p.Topic] = time.Now()
 	}
-	switch {
-	case p.Phase == group.Committed:
-		p.result = "committed"
-	case p.Phase == group.Ignored:
-		p.failure = p.ownerName() + " has continued from its old position; it may keep its offsets elsewhere, " +
-			"or seek by itself. Stop it, and repeat the command"
-	case p.Phase == group.Replaced:
-		p.failure = "a client that is not a member has committed another offset; " +
-			"stop the tool or the consumer that uses assign(), and repeat the command"
-	case p.Phase != group.Written:
-	case s.state.Control.Pauses.Has(p.id()):
-		p.result = "written; the partition is paused"
-	case subscribed:
-	case time.Since(s.subscribedAt[p.Topic]) < grace:
-		s.update("rejoin", fmt.Sprintf("waiting up to %v for the consumers to rejoin", grace))
-	case len(s.state.Members) == 0:
-		p.result = "written; the group has no members"
-	default:
-		p.result = "written; no member subscribes to the topic"
+
+	switch p.Phase {
+	case group.Committed:
+		p.succeed("committed")
+	case group.Ignored:
+		p.fail(p.ownerName() + " has continued from its old position; it may keep its offsets elsewhere, " +
+			"or seek by itself. Stop it, and repeat the command")
+	case group.Replaced:
+		p.fail("a client that is not a member has committed another offset; " +
+			"stop the tool or the consumer that uses assign(), and repeat the command")
+	case group.Written:
+		// The offset is stored. If no consumer is going to fetch it, there is nothing more to wait for.
+		if s.isPaused(p) {
+			p.succeed("written; the partition is paused")
+		} else if !isSubscribed {
+			s.judgeUnsubscribed(p, grace)
+		}
 	}
 }
 
-// checkLogs ends the seek in partitions whose topic is gone, or that have nothing to read at the fetched offset. After
-// an error, the next check decides.
+// judgeUnsubscribed ends a written seek once its topic has had no subscriber for the grace period.
+func (s *liveSeek) judgeUnsubscribed(p *partitionSeek, grace time.Duration) {
+	switch {
+	case time.Since(s.subscribedAt[p.Topic]) < grace:
+		s.announce("rejoin", fmt.Sprintf("waiting up to %v for the consumers to rejoin", grace))
+	case len(s.state.Members) == 0:
+		p.succeed("written; the group has no members")
+	default:
+		p.succeed("written; no member subscribes to the topic")
+	}
+}
+
+// checkLogs ends the seek in partitions whose topic is gone, or that have nothing to read at the fetched offset. No
+// commit will come in either. After an error, the next check decides.
 func (s *liveSeek) checkLogs(ctx context.Context, kafka *kafkaClient) {
 	ctx, cancel := context.WithTimeout(ctx, remote.ListOffsetsTimeout)
 	defer cancel()
-	ids, fetched := map[string][]byte{}, map[string]bool{}
+
+	topicIDs := map[string][]byte{}
 	for _, p := range s.pending() {
-		ids[p.Topic] = p.TopicID
+		topicIDs[p.Topic] = p.TopicID
 	}
-	gone := kafka.deletedTopics(ctx, ids)
+	deleted := kafka.deletedTopics(ctx, topicIDs)
+
+	var fetched []*partitionSeek
+	fetchedTopics := map[string]bool{}
 	for _, p := range s.pending() {
-		if gone[p.Topic] {
-			p.failure = deletedFailure
+		if deleted[p.Topic] {
+			p.fail(deletedFailure)
 		} else if p.Phase == group.Fetched {
-			fetched[p.Topic] = true
+			fetched = append(fetched, p)
+			fetchedTopics[p.Topic] = true
 		}
 	}
 	if len(fetched) == 0 {
 		return
 	}
-	end, err := kafka.ListOffsets(ctx, remote.LogEnd, slices.Sorted(maps.Keys(fetched))...)
-	for _, p := range s.pending() {
-		if err != nil || p.Phase != group.Fetched {
-			continue
-		}
-		end, err := end(p.Topic, p.Partition)
-		if err != nil || end == p.checkedEnd {
-			continue
-		}
-		if p.checkedEnd = end; p.Offset > end {
-			p.failure = deletedFailure
-		} else if p.Offset == end || end-p.Offset <= maxEmptyTail && kafka.isTailEmpty(ctx, &p.Target) {
-			p.result = "fetched; nothing to read yet"
+
+	endOf, err := kafka.ListOffsets(ctx, remote.LogEnd, slices.Sorted(maps.Keys(fetchedTopics))...)
+	if err != nil {
+		return
+	}
+	for _, p := range fetched {
+		if end, err := endOf(p.Topic, p.Partition); err == nil {
+			p.judgeByLogEnd(ctx, kafka, end)
 		}
 	}
 }
 
-// isTailEmpty reports whether only transaction markers and aborted records are known to follow an offset.
-func (k *kafkaClient) isTailEmpty(ctx context.Context, t *group.Target) bool {
+// isTailEmpty reports whether a log is known to have only transaction markers and aborted records from the target to
+// its end.
+func (k *kafkaClient) isTailEmpty(ctx context.Context, t group.Target, end int64) bool {
+	if t.Offset == end {
+		return true
+	}
+	if end-t.Offset > maxEmptyTail {
+		return false
+	}
+
 	page, err := peek.Read(ctx, k.Raw, peek.Query{
 		Topic: t.Topic, Partition: t.Partition, Offset: t.Offset, Count: 1, SkipAborted: true,
 	})
 	return err == nil && len(page.Records) == 0
 }
 
+// stopWaiting ends the seek in the pending partitions, after --wait or an interruption. The sidecars continue it.
+func (s *liveSeek) stopWaiting(ctx context.Context) {
+	isInterrupted := ctx.Err() != nil
+	for _, p := range s.pending() {
+		if isInterrupted {
+			p.fail("interrupted, which does not cancel the seek; see 'offset-sidecar groups describe " +
+				phrase.GroupArgs(s.group) + "'")
+			continue
+		}
+
+		// A partition that was only waiting for its consumers to come back has succeeded.
+		const noGrace = 0
+		s.judge(p, noGrace)
+		if p.outcome == seekPending {
+			p.fail(fmt.Sprintf("after --wait %v, %s", controlWait(s.invocation), s.whyPending(p)))
+		}
+	}
+}
+
 // whyPending explains a partition that has not followed by the end of --wait.
 func (s *liveSeek) whyPending(p *partitionSeek) string {
 	waiting := blockers(s.state)
 	switch {
-	case s.unreachable:
+	case s.lastPollFailed:
 		return "the sidecars stopped responding; they continue the seek when they are back"
 	case p.Phase == group.Fetched:
 		return p.ownerName() + " has fetched the offset but not committed since; " +
@@ -241,55 +317,15 @@ func (s *liveSeek) whyPending(p *partitionSeek) string {
 		"'. The seek continues"
 }
 
-// finish prints the result and adds the partitions that have failed to skips. It reports whether any has succeeded.
-func (s *liveSeek) finish(interrupted bool, skips *skipped) bool {
-	for _, p := range s.pending() {
-		if interrupted {
-			p.failure = "interrupted, which does not cancel the seek; see 'offset-sidecar groups describe " +
-				phrase.GroupArgs(s.group) + "'"
-		} else if s.judge(p, 0); p.result == "" {
-			p.failure = fmt.Sprintf("after --wait %v, %s", controlWait(s.c), s.whyPending(p))
-		}
-	}
-	succeeded, followed, out := 0, 0, s.c.Stdout
-	fmt.Fprintln(out)
-	s.printTable("RESULT", func(p *partitionSeek) string {
-		if p.result != "" {
-			if succeeded++; p.Phase == group.Committed { // a hung application's client can still rejoin and fetch
-				followed++
-			}
-			return p.result
-		}
-		skips.addPartition(position{Group: s.group, Topic: p.Topic, Partition: p.Partition}, "%s", p.failure)
-		return "not followed; last step: " + cmp.Or(string(p.Phase), "none")
-	})
-	if followed > 0 || succeeded < len(s.partitions) {
-		phrase.Fprintf(out, "%d of %s followed.\n", followed, phrase.Quantity(len(s.partitions), "partition"))
-	}
-	if slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return s.state.Control.Pauses.Has(p.id()) }) {
-		phrase.Fprintf(out, "Paused partitions stay paused until 'offset-sidecar groups resume'.\n")
-	}
-	if unread := succeeded - followed; unread > 0 {
-		phrase.Fprintf(out, "The offset is set in %s where no consumer has read from it yet. "+
-			"A seek does not unblock a consumer that hangs: restart it.\n", phrase.Quantity(unread, "partition"))
-	}
-	if slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.Deferred != 0 }) {
-		phrase.Fprintf(out, "After a backward seek, the stored offsets can lag for up to a minute.\n")
-	}
-	s.printUndo()
-	return succeeded > 0
-}
-
-// printUndo prints how to restore the offsets from before the seek, which the sidecars have recorded with it.
-func (s *liveSeek) printUndo() {
-	var replaced []change
+// collectOutcomes adds the partitions that have failed to skips, and reports whether any has succeeded.
+func (s *liveSeek) collectOutcomes(skips *skipped) (anySucceeded bool) {
 	for _, p := range s.partitions {
-		if p.From >= 0 {
-			replaced = append(replaced, change{position: position{Group: s.group, Topic: p.Topic, Partition: p.Partition}})
+		switch p.outcome {
+		case seekSucceeded:
+			anySucceeded = true
+		case seekFailed:
+			skips.addPartition(p.asChange(s.group).position, "%s", p.explanation)
 		}
 	}
-	if len(replaced) > 0 {
-		phrase.Fprintf(s.c.Stdout, "To undo: %s\n", undoCommand(s.c, queryOf(replaced), s.undoTo))
-	}
-	printUndoOfFirstOffsets(s.c, len(s.partitions)-len(replaced))
+	return anySucceeded
 }

@@ -3,7 +3,6 @@ package groups
 import (
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -72,13 +71,4 @@ func ownsAny(m *group.MemberDescription, targets []group.Target) bool {
 		}
 	}
 	return false
-}
-
-// allMemberNames is like memberNames, but leaves out no member.
-func allMemberNames(members []group.MemberName) string {
-	var names []string
-	for _, m := range members {
-		names = append(names, m.String())
-	}
-	return strings.Join(names, ", ")
 }

@@ -18,8 +18,6 @@ import (
 // Without --live, offsets can be changed only while a group is empty. A killed consumer remains a member until its
 // session times out.
 
-const memberPollInterval = 250 * time.Millisecond
-
 var waitFlag = []cli.Flag{&cli.DurationFlag{
 	Name: "wait",
 	Usage: "with --execute, wait up to `TIME`, such as 1m, for the group to become empty; " +
@@ -87,7 +85,7 @@ func (k *kafkaClient) liveHint(ctx context.Context, c *subcommand.Invocation, p 
 		ID: rand.Text(), Action: group.SeekAction, DeadlineMillis: int32(group.DefaultSeekDeadline.Milliseconds()),
 		Targets: []group.Target{{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset}},
 	}
-	if _, err := k.control(ctx, p.Group, seek, true); err != nil {
+	if _, err := k.control(ctx, p.Group, seek, validateOnly); err != nil {
 		return ""
 	}
 	return "add --live to keep them running, or "

@@ -23,56 +23,105 @@ var errUnconfirmed = errors.New("the upstream cluster has not confirmed them yet
 // recovery can lose what only the sidecars have, and a lost rewind skips records.
 func (k *kafkaClient) awaitMirrored(ctx context.Context, c *subcommand.Invocation, changed []position) {
 	var unconfirmed skipped
-	groups, progress, deadline := byGroup(changed), c.Progress("groups mirrored"), time.Now().Add(copyWait)
+	groups := byGroup(changed)
+	progress := c.Progress("groups mirrored")
+	deadline := time.Now().Add(copyWait)
+
 	for i, id := range slices.Sorted(maps.Keys(groups)) {
-		switch err := k.awaitGroupMirrored(ctx, deadline, groups[id]); {
-		case errors.Is(err, errNoControl): // it is Kafka itself
+		err := k.awaitGroupMirrored(ctx, deadline, groups[id])
+		switch {
+		case errors.Is(err, errNoControl):
+			// The offsets were committed to Kafka itself.
 			return
 		case err != nil:
 			unconfirmed.add(phrase.Group(id), err)
 		default:
+			// Only progress extends the wait, so that an outage delays the command once, not once for each group.
 			deadline = time.Now().Add(copyWait)
 		}
 		progress(i+1, len(groups))
 	}
+
 	if len(unconfirmed) > 0 {
 		fmt.Fprintln(c.Stderr, unconfirmed.list("warning: the new offsets may be stored only in the sidecars; "+
 			"if those are lost before Kafka has the offsets, repeat this command:"))
 	}
 }
 
+// awaitGroupMirrored is awaitMirrored for the positions of one group. It returns errNoControl if k is not connected to
+// a sidecar, and otherwise why they are not confirmed.
 func (k *kafkaClient) awaitGroupMirrored(ctx context.Context, deadline time.Time, changed []position) error {
-	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), time.Second)) // every group is asked once
+	// Even after the deadline, every group is asked once.
+	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), time.Second))
 	defer cancel()
-	targets := map[group.Partition]int64{}
-	for _, p := range changed {
-		targets[group.Partition{Topic: p.Topic, Index: p.Partition}] = p.Offset
-	}
-	// A running consumer has moved on from the target, and any offset on its way will do.
-	isMissing := func(o group.UnmirroredOffset) bool {
-		target, named := targets[group.Partition{Topic: o.Topic, Index: o.Partition}]
-		return named && (o.Stored < target || max(o.Stored, o.Sent) > o.Local)
-	}
+
 	for {
-		switch d, err := k.control(ctx, changed[0].Group, nil, true); {
-		case isRefusal(err): // either Kafka has served the commit, or the sidecars have just lost the group
-			committed, err := k.CommittedOffsets(ctx, changed[0].Group)
-			if slices.ContainsFunc(changed, func(p position) bool { return !p.matches(committed) }) {
-				return cmp.Or(err, errors.New("they have changed again"))
-			}
-			return nil
-		case errors.Is(err, errNoControl), err != nil && k.predatesControl(ctx):
-			return errNoControl
-		case err != nil:
-		case d.OffsetCopy == nil:
-			return errors.New("the active sidecar runs an older version, which cannot confirm them")
-		case !slices.ContainsFunc(d.OffsetCopy.Pending, isMissing):
-			return nil
-		case d.OffsetCopy.Problem != "":
-			return errors.New(phrase.Escape(d.OffsetCopy.Problem))
+		err := k.checkMirrored(ctx, changed)
+		if !errors.Is(err, errUnconfirmed) {
+			return err
 		}
 		if time.Now().After(deadline) || !nextPoll(ctx) {
 			return errUnconfirmed
 		}
 	}
+}
+
+// checkMirrored is one poll of awaitGroupMirrored. It returns errUnconfirmed if another one may succeed.
+func (k *kafkaClient) checkMirrored(ctx context.Context, changed []position) error {
+	state, err := k.groupState(ctx, changed[0].Group)
+	if isRefusal(err) {
+		// Either Kafka has served the commit, or the sidecars have just lost the group. The offsets show which.
+		return k.checkStillCommitted(ctx, changed)
+	}
+	if err != nil {
+		if errors.Is(err, errNoControl) || k.predatesControl(ctx) {
+			return errNoControl
+		}
+		return errUnconfirmed
+	}
+
+	switch {
+	case state.OffsetCopy == nil:
+		return errors.New("the active sidecar runs an older version, which cannot confirm them")
+	case areMirrored(changed, state.OffsetCopy.Pending):
+		return nil
+	case state.OffsetCopy.Problem != "":
+		return errors.New(phrase.Escape(state.OffsetCopy.Problem))
+	}
+	return errUnconfirmed
+}
+
+// checkStillCommitted returns an error unless the positions of one group are its committed offsets.
+func (k *kafkaClient) checkStillCommitted(ctx context.Context, changed []position) error {
+	committed, err := k.CommittedOffsets(ctx, changed[0].Group)
+	for _, p := range changed {
+		if !p.matches(committed) {
+			return cmp.Or(err, errors.New("they have changed again"))
+		}
+	}
+	return nil
+}
+
+// areMirrored reports whether the changes have reached the upstream cluster, given the offsets that still differ there.
+// A running consumer keeps its offset ahead of the copy, so any copy between the target and that offset will do.
+func areMirrored(changed []position, unmirrored []group.UnmirroredOffset) bool {
+	targets := map[group.Partition]int64{}
+	for _, p := range changed {
+		targets[p.topicPartition()] = p.Offset
+	}
+
+	for _, o := range unmirrored {
+		target, isChanged := targets[group.Partition{Topic: o.Topic, Index: o.Partition}]
+		if !isChanged {
+			continue
+		}
+
+		// Stored is the confirmed upstream offset. Sent is a later write, which may still arrive and undo a rewind.
+		lacksSkip := o.Stored < target
+		lacksRewind := o.Stored > o.Local || o.Sent > o.Local
+		if lacksSkip || lacksRewind {
+			return false
+		}
+	}
+	return true
 }

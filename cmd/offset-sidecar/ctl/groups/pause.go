@@ -58,7 +58,7 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 		if err != nil {
 			return err
 		}
-		p := &pauseChange{progress: progress{c: c, group: id}}
+		p := &pauseChange{progress: newProgress(c, id)}
 		p.cmd = group.Command{ID: rand.Text(), Action: action, Targets: targets}
 		if len(p.cmd.Targets) == 0 {
 			p.cmd.Targets = []group.Target{{Partition: group.AllPartitions}}
@@ -92,7 +92,7 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 
 // plan validates the command and prints its effect. It reports whether there is one.
 func (p *pauseChange) plan(ctx context.Context) (bool, error) {
-	action, out := string(p.cmd.Action), p.c.Stdout
+	action, out := string(p.cmd.Action), p.invocation.Stdout
 	if err := p.kafka.checkControl(ctx, p.group, "'groups "+action+"'"); err != nil {
 		return false, err
 	}
@@ -117,7 +117,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 
 	phrase.Fprintf(out, "Pausing %s %s.\n", p.describe(p.cmd.Targets), p.until())
 	if d.Protocol == quirks.StreamsAssignor {
-		phrase.Fprintf(p.c.Stderr, "warning: %s is a Kafka Streams group: its members stop at their next heartbeat, "+
+		phrase.Fprintf(p.invocation.Stderr, "warning: %s is a Kafka Streams group: its members stop at their next heartbeat, "+
 			"are kept out until it is resumed, and then repeat the work that they had not committed\n",
 			phrase.Group(p.group))
 	} else if len(d.Members) > 0 {
@@ -142,7 +142,7 @@ func (p *pauseChange) checkTargets(ctx context.Context, d *group.Description) er
 			return err
 		}
 		if p.cmd.Action == group.PauseAction && len(d.Members) > 0 && !hasSubscriber(d, t.Topic) {
-			p.update(t.Topic, "warning: no member subscribes to topic "+t.Topic)
+			p.announce(t.Topic, "warning: no member subscribes to topic "+t.Topic)
 		}
 	}
 	return nil
@@ -160,15 +160,15 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (boo
 		if paused || endsWait {
 			return false
 		}
-		phrase.Fprintf(p.c.Stdout, "Not paused: %s.\n", p.describe([]group.Target{t}))
+		phrase.Fprintf(p.invocation.Stdout, "Not paused: %s.\n", p.describe([]group.Target{t}))
 		return true
 	})
 	if len(p.cmd.Targets) == 0 {
 		return false, nil
 	}
-	phrase.Fprintf(p.c.Stdout, "Resuming %s.\n", p.describe(p.cmd.Targets))
+	phrase.Fprintf(p.invocation.Stdout, "Resuming %s.\n", p.describe(p.cmd.Targets))
 	if len(d.Members) > 0 {
-		printImpact(p.c.Stdout, d, nil)
+		printImpact(p.invocation.Stdout, d, nil)
 		p.printRemoval(d)
 	}
 
@@ -191,7 +191,7 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (boo
 func (p *pauseChange) run(ctx context.Context) error {
 	action, name := p.cmd.Action, phrase.Group(p.group)
 	hintAt := time.Now().Add(removalHintAfter)
-	deadline := time.Now().Add(controlWait(p.c))
+	deadline := time.Now().Add(controlWait(p.invocation))
 	d, err := p.kafka.execute(ctx, deadline, p.group, &p.cmd)
 	if err != nil {
 		return fmt.Errorf("cannot %s group %s: %w", action, name, err)
@@ -207,19 +207,19 @@ func (p *pauseChange) run(ctx context.Context) error {
 			p.printResult(d)
 			return nil
 		case time.Now().After(deadline):
-			p.update("hint", p.removalHint(d))
+			p.announce("hint", p.removalHint(d))
 			why := "the rebalance has not finished"
 			if waiting := blockers(d); len(waiting) > 0 {
 				why = "the group still waits for " + memberNames(waiting) + "; restart any that is blocked"
 			}
 			return fmt.Errorf("group %s: the %s is stored and stays in force, but after --wait %v %s "+
 				"(see 'offset-sidecar groups explain %s')",
-				name, action, controlWait(p.c), why, phrase.GroupArgs(p.group))
+				name, action, controlWait(p.invocation), why, phrase.GroupArgs(p.group))
 		}
 
-		p.members(d)
+		p.announceBlockers(d)
 		if time.Now().After(hintAt) {
-			p.update("hint", p.removalHint(d))
+			p.announce("hint", p.removalHint(d))
 		}
 		if !nextPoll(ctx) {
 			return fmt.Errorf("interrupted, which does not cancel the %s", action)
@@ -239,7 +239,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 
 // awaitCopy waits until the upstream cluster has the group's pauses, or prints a warning. It returns the latest state.
 func (p *pauseChange) awaitCopy(ctx context.Context, d *group.Description) *group.Description {
-	ctx, cancel := context.WithTimeout(ctx, min(copyWait, controlWait(p.c)))
+	ctx, cancel := context.WithTimeout(ctx, min(copyWait, controlWait(p.invocation)))
 	defer cancel()
 	for d.PauseCopy != nil && d.PauseCopy.Pending && nextPoll(ctx) {
 		next, _ := p.poll(ctx, p.kafka) // the caller's next poll reports a lasting error
@@ -247,11 +247,11 @@ func (p *pauseChange) awaitCopy(ctx context.Context, d *group.Description) *grou
 	}
 	problem := cmp.Or(d.PauseCopy, &group.PauseCopy{Problem: "the active sidecar runs an older version"}).Problem
 	if problem != "" {
-		phrase.Fprintf(p.c.Stderr, "warning: the %s is stored only in the sidecars, and is lost if they all lose "+
+		phrase.Fprintf(p.invocation.Stderr, "warning: the %s is stored only in the sidecars, and is lost if they all lose "+
 			"their disks: %s\n", p.cmd.Action, problem)
 	}
 	if d.PauseCopy != nil && d.PauseCopy.Leftover {
-		phrase.Fprintf(p.c.Stderr, "warning: the sidecars lack the Delete ACL on the group, so it keeps an empty "+
+		phrase.Fprintf(p.invocation.Stderr, "warning: the sidecars lack the Delete ACL on the group, so it keeps an empty "+
 			"offset in %[1]s, which some tools count as lag. To remove it, run: kafka-consumer-groups.sh "+
 			"--bootstrap-server BROKER --delete-offsets --group %[2]s --topic %[1]s:0\n",
 			group.OffsetsTopic, phrase.ShellQuote(p.group))
@@ -280,16 +280,16 @@ func (p *pauseChange) hasTakenEffect(d *group.Description) bool {
 func (p *pauseChange) printResult(d *group.Description) {
 	switch what := p.describe(p.cmd.Targets); {
 	case p.cmd.Action == group.PauseAction:
-		phrase.Fprintf(p.c.Stdout, "Paused %s. Its lag will grow, which can trigger an autoscaler.\n", what)
+		phrase.Fprintf(p.invocation.Stdout, "Paused %s. Its lag will grow, which can trigger an autoscaler.\n", what)
 	case len(d.Members) == 0:
-		phrase.Fprintf(p.c.Stdout, "Resumed %s. The group has no members at present.\n", what)
+		phrase.Fprintf(p.invocation.Stdout, "Resumed %s. The group has no members at present.\n", what)
 	case len(p.resumed) == 0:
-		phrase.Fprintf(p.c.Stdout, "Resumed %s.\n", what)
+		phrase.Fprintf(p.invocation.Stdout, "Resumed %s.\n", what)
 	default:
-		phrase.Fprintf(p.c.Stdout, "Resumed %s. The members have their partitions again.\n", what)
+		phrase.Fprintf(p.invocation.Stdout, "Resumed %s. The members have their partitions again.\n", what)
 	}
 	if len(p.stalled) > 0 {
-		phrase.Fprintf(p.c.Stdout, "A %s does not unblock a consumer that hangs: check %s, and restart any that does.\n",
+		phrase.Fprintf(p.invocation.Stdout, "A %s does not unblock a consumer that hangs: check %s, and restart any that does.\n",
 			p.cmd.Action, memberNames(p.stalled))
 	}
 }
@@ -300,7 +300,7 @@ func (p *pauseChange) printUndo() {
 	add := func(action group.Action, flags string) {
 		commands = append(commands,
 			fmt.Sprintf("offset-sidecar groups %s%s%s %s",
-				action, flags, remote.ExecuteFlags(p.c), phrase.GroupArgs(p.group)))
+				action, flags, remote.ExecuteFlags(p.invocation), phrase.GroupArgs(p.group)))
 	}
 	if p.cmd.Action == group.PauseAction {
 		add(group.ResumeAction, topicArgs(p.cmd.Targets...))
@@ -322,7 +322,7 @@ func (p *pauseChange) printUndo() {
 			}
 		}
 	}
-	phrase.Fprintf(p.c.Stdout, "To undo: %s\n", strings.Join(commands, " && "))
+	phrase.Fprintf(p.invocation.Stdout, "To undo: %s\n", strings.Join(commands, " && "))
 }
 
 func (p *pauseChange) until() string {
@@ -351,8 +351,4 @@ func (p *pauseChange) describe(targets []group.Target) string {
 // covers reports whether one of the command's targets includes a partition.
 func (p *pauseChange) covers(topic string, partition int32) bool {
 	return slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool { return covers(t, topic, partition) })
-}
-
-func covers(t group.Target, topic string, partition int32) bool {
-	return t.Topic == "" || t.Topic == topic && (t.Partition == group.AllPartitions || t.Partition == partition)
 }

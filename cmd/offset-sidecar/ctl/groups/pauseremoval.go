@@ -43,7 +43,7 @@ func (p *pauseChange) addStalled(d *group.Description) {
 // printRemoval prints which members the command may remove.
 func (p *pauseChange) printRemoval(d *group.Description) {
 	if !d.AppliesRemoval {
-		phrase.Fprintf(p.c.Stderr, "%s\n", cannotRemoveWarning)
+		phrase.Fprintf(p.invocation.Stderr, "%s\n", cannotRemoveWarning)
 		return
 	}
 	removal := p.cmd.Removal()
@@ -52,13 +52,13 @@ func (p *pauseChange) printRemoval(d *group.Description) {
 	}
 
 	if len(p.stalled) > 0 {
-		phrase.Fprintf(p.c.Stdout, "Stalled: %s.\n", allMemberNames(p.stalled))
+		phrase.Fprintf(p.invocation.Stdout, "Stalled: %s.\n", allMemberNames(p.stalled))
 	}
 	who := "A stalled member"
 	if removal.DeadlineMillis > 0 {
 		who = "Any member"
 	}
-	printDeadline(p.c.Stdout, who, p.cmd.Action, removal.Deadline())
+	printDeadline(p.invocation.Stdout, who, p.cmd.Action, removal.Deadline())
 }
 
 // removalHint returns how to end the wait for members that will not be removed, or "" if there are none.
@@ -85,7 +85,7 @@ func (p *pauseChange) printDeparted(before, after *group.Description) bool {
 		}
 	}
 	if len(departed) > 0 {
-		p.update("departed", "no longer in the group: "+memberNames(departed)+"; restart any that hangs")
+		p.announce("departed", "no longer in the group: "+memberNames(departed)+"; restart any that hangs")
 	}
 	return len(departed) > 0
 }

@@ -71,7 +71,7 @@ func (s *selection) add(topic string, partition int32) {
 }
 
 func (s selection) covers(topic string, partition int32) bool {
-	return len(s) == 0 || slices.ContainsFunc(s, func(t group.Target) bool { return covers(t, topic, partition) })
+	return len(s) == 0 || anyCovers(s, topic, partition)
 }
 
 // topics returns the named topics in order, each once.
@@ -98,6 +98,7 @@ func topicArgs(targets ...group.Target) string {
 	for _, t := range targets {
 		switch {
 		case t.Topic == "":
+			// The whole group needs no flag.
 		case t.Partition == group.AllPartitions:
 			fmt.Fprintf(&text, " --topic %s", t.Topic)
 		case t.Topic == previous.Topic && previous.Partition != group.AllPartitions:
@@ -120,4 +121,21 @@ func partitionHint(topic string) string {
 		return ""
 	}
 	return fmt.Sprintf("for partition %s of topic %s, use --topic %s:%s", parts[2], parts[1], parts[1], parts[2])
+}
+
+// covers reports whether a target includes a partition. A target without a topic includes all of them.
+func covers(t group.Target, topic string, partition int32) bool {
+	if t.Topic == "" {
+		return true
+	}
+	return t.Topic == topic && (t.Partition == group.AllPartitions || t.Partition == partition)
+}
+
+// anyCovers reports whether one of the targets includes a partition.
+func anyCovers(targets []group.Target, topic string, partition int32) bool {
+	return slices.ContainsFunc(targets, func(t group.Target) bool { return covers(t, topic, partition) })
+}
+
+func partitionOf(t group.Target) group.Partition {
+	return group.Partition{Topic: t.Topic, Index: t.Partition}
 }

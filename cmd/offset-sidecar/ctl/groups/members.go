@@ -1,0 +1,82 @@
+package groups
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// ownerOf returns the member to which a partition is assigned, or nil.
+func ownerOf(d *group.Description, p group.Partition) *group.MemberName {
+	for i := range d.Members {
+		for _, t := range d.Members[i].Partitions {
+			if t.Topic == p.Topic && slices.Contains(t.Partitions, p.Index) {
+				return &d.Members[i].MemberName
+			}
+		}
+	}
+	return nil
+}
+
+// hasSubscriber reports whether a member subscribes to a topic, or may do so.
+func hasSubscriber(d *group.Description, topic string) bool {
+	return slices.ContainsFunc(d.Members, func(m group.MemberDescription) bool { return maySubscribe(&m, topic) })
+}
+
+// maySubscribe reports whether a member subscribes to a topic. In doubt it reports true, so that a command waits for
+// the member instead of announcing that nobody reads the topic.
+func maySubscribe(m *group.MemberDescription, topic string) bool {
+	if slices.Contains(m.Topics, topic) {
+		return true
+	}
+	if m.Pattern == "" {
+		isNotKnownYet := len(m.Topics) == 0
+		return isNotKnownYet
+	}
+
+	matches, err := regexp.MatchString("^(?:"+m.Pattern+")$", topic)
+	return matches || err != nil
+}
+
+// blockers returns the members for which a command waits: those that hold up a rebalance, or else those that have not
+// revoked a withheld partition.
+func blockers(d *group.Description) []group.MemberName {
+	// With KIP-848, members do not wait for each other, so those that have the partitions matter more.
+	holders := d.Control.Holding
+	if d.Type == group.ConsumerType && len(holders) > 0 {
+		return holders
+	}
+
+	var late []group.MemberName
+	for _, m := range d.Members {
+		switch m.Activity {
+		case group.Awaited, group.Assigning, group.Unsynced, group.Revoking, group.Away:
+			late = append(late, m.MemberName)
+		}
+	}
+	if len(late) > 0 {
+		return late
+	}
+	return holders
+}
+
+// memberNames lists the first few members for a message.
+func memberNames(all []group.MemberName) string {
+	var names []string
+	for _, m := range all {
+		names = append(names, m.String())
+	}
+	return phrase.ShortList(names, " and ")
+}
+
+// allMemberNames is like memberNames, but leaves out no member.
+func allMemberNames(members []group.MemberName) string {
+	var names []string
+	for _, m := range members {
+		names = append(names, m.String())
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,138 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// partitionSeek is what the CLI knows about a live seek in one partition. It starts as seekPending, and ends with
+// succeed or fail. After that it is no longer updated, so a later seek or rebalance cannot change its result.
+type partitionSeek struct {
+	// Seek is the sidecars' last report. Until the first one, it has only the Target and an estimate of From.
+	group.Seek
+	// owner is the last member that was seen to have the partition, or nil.
+	owner *group.MemberName
+
+	outcome seekOutcome
+	// explanation is how the seek has succeeded, or why it has failed and what to do.
+	explanation string
+
+	// checkedEnd is the log end offset at which the log was last searched for a record to read, or noOffset.
+	checkedEnd int64
+}
+
+type seekOutcome int
+
+const (
+	seekPending seekOutcome = iota
+	seekSucceeded
+	seekFailed
+)
+
+// seekSteps has the phases of a successful seek in order, with the words that announce them.
+var seekSteps = []seekStep{
+	{group.Withheld, "revoking"},
+	{group.Written, "revoked and written"},
+	{group.Fetched, "fetched"},
+	{group.Committed, "committed"},
+}
+
+type seekStep struct {
+	phase group.SeekPhase
+	text  string
+}
+
+// stepIndex returns a phase's index in seekSteps. It is -1 before the first report, and for the phases of a failure.
+func stepIndex(phase group.SeekPhase) int {
+	return slices.IndexFunc(seekSteps, func(step seekStep) bool { return step.phase == phase })
+}
+
+func newPartitionSeek(target group.Target, from int64, owner *group.MemberName) *partitionSeek {
+	return &partitionSeek{Seek: group.Seek{Target: target, From: from}, owner: owner, checkedEnd: noOffset}
+}
+
+// advance stores a report, and returns the steps taken since the last one. A poll can find several at once.
+func (p *partitionSeek) advance(reported group.Seek, owner *group.MemberName) (taken []seekStep) {
+	previous := stepIndex(p.Phase)
+	current := stepIndex(reported.Phase)
+	p.Seek = reported
+
+	// A withheld partition has no owner, but the messages should still name its consumer.
+	if owner != nil {
+		p.owner = owner
+	}
+
+	if current <= previous {
+		return nil
+	}
+	return seekSteps[previous+1 : current+1]
+}
+
+func (p *partitionSeek) succeed(how string) {
+	p.outcome = seekSucceeded
+	p.explanation = how
+}
+
+func (p *partitionSeek) fail(why string) {
+	p.outcome = seekFailed
+	p.explanation = why
+}
+
+// judgeByLogEnd ends a seek whose offset has been fetched, if the log has nothing to read there. The consumer then has
+// nothing to commit, so the seek would never reach its last phase.
+func (p *partitionSeek) judgeByLogEnd(ctx context.Context, kafka *kafkaClient, end int64) {
+	// Records are fetched again only if the log has changed.
+	if end == p.checkedEnd {
+		return
+	}
+	p.checkedEnd = end
+
+	switch {
+	case p.Offset > end:
+		p.fail(deletedFailure)
+	case kafka.isTailEmpty(ctx, p.Target, end):
+		p.succeed("fetched; nothing to read yet")
+	}
+}
+
+func (p *partitionSeek) id() group.Partition { return partitionOf(p.Target) }
+
+func (p *partitionSeek) ownerName() string {
+	if p.owner == nil {
+		return "its consumer"
+	}
+	return p.owner.String()
+}
+
+// asChange returns the seek as a change to a group's offset.
+func (p *partitionSeek) asChange(groupID string) change {
+	return change{
+		position:  position{Group: groupID, Topic: p.Topic, Partition: p.Partition, Offset: p.Offset},
+		oldOffset: p.From,
+	}
+}
+
+// effectText returns the RECORDS column of the plan.
+func (p *partitionSeek) effectText() string {
+	switch {
+	case p.From < 0:
+		return "unknown"
+	case p.Offset < p.From:
+		return fmt.Sprintf("replay %d", p.From-p.Offset)
+	case p.Offset > p.From:
+		return fmt.Sprintf("skip %d", p.Offset-p.From)
+	}
+	return "0"
+}
+
+// resultText returns the RESULT column of the final table.
+func (p *partitionSeek) resultText() string {
+	if p.outcome == seekSucceeded {
+		return p.explanation
+	}
+	return "not followed; last step: " + cmp.Or(string(p.Phase), "none")
+}

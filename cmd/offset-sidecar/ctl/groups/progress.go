@@ -1,0 +1,63 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+const memberPollInterval = 250 * time.Millisecond
+
+// nextPoll sleeps until the next poll is due. It reports false if the command was interrupted.
+func nextPoll(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(memberPollInterval):
+		return true
+	}
+}
+
+// progress prints the state of a command as it changes.
+type progress struct {
+	invocation *subcommand.Invocation
+	group      string
+	// lastPrinted has the last line about each subject, so that a poll that finds nothing new prints nothing.
+	lastPrinted map[string]string
+}
+
+func newProgress(c *subcommand.Invocation, id string) progress {
+	return progress{invocation: c, group: id, lastPrinted: map[string]string{}}
+}
+
+// announce prints text unless it is empty or the last one printed about the subject.
+func (p *progress) announce(subject, text string) {
+	if text == "" || text == p.lastPrinted[subject] {
+		return
+	}
+	p.lastPrinted[subject] = text
+	phrase.Fprintf(p.invocation.Stdout, "%s: %s\n", phrase.Group(p.group), text)
+}
+
+// announceBlockers prints which members the command waits for.
+func (p *progress) announceBlockers(d *group.Description) {
+	if waiting := blockers(d); len(waiting) > 0 {
+		p.announce("waiting", "waiting for "+memberNames(waiting)+"; restart any that hangs")
+	}
+}
+
+// poll returns the group's state. It returns neither a state nor an error if the next poll may succeed.
+func (p *progress) poll(ctx context.Context, k *kafkaClient) (*group.Description, error) {
+	d, err := k.groupState(ctx, p.group)
+	switch {
+	case isRefusal(err):
+		return nil, errors.New("the sidecars no longer have the group: it was deleted, migrated or lost")
+	case err != nil && ctx.Err() == nil:
+		p.announce("error", err.Error()+"; retrying")
+	}
+	return d, nil
+}
