@@ -44,8 +44,10 @@ func printLastMistake(c *subcommand.Invocation, q *historyQuery, changes []lag.C
 // lastMistake returns the changes of the newest deletion, or move forward without members, that no later commit has
 // taken back. Both lists are newest first.
 func lastMistake(changes []lag.Change) (mistake []lag.Change) {
+	// lowestSince has the lowest offset that each partition was given after the change at hand.
 	lowestSince := map[group.Partition]int64{}
 	for _, c := range changes {
+		// Anything older belongs to another command.
 		if len(mistake) > 0 && mistake[0].At.Sub(c.At) > resetDuration {
 			break
 		}
@@ -53,11 +55,13 @@ func lastMistake(changes []lag.Change) (mistake []lag.Change) {
 		lowest, hasLater := lowestSince[c.TopicPartition()]
 		isRepaired := hasLater && lowest <= c.From
 		isJump := c.WithoutMembers && c.Offset > c.From
-		if c.From >= 0 && !isRepaired && (isJump || c.Offset < 0) {
+		isDeletion := c.Offset < 0
+		needsUndo := c.From >= 0 && !isRepaired
+		if needsUndo && (isJump || isDeletion) {
 			mistake = append(mistake, c)
 		}
 
-		if c.Offset >= 0 && (!hasLater || c.Offset < lowest) {
+		if !isDeletion && (!hasLater || c.Offset < lowest) {
 			lowestSince[c.TopicPartition()] = c.Offset
 		}
 	}
@@ -88,7 +92,8 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 
 	var ignored skipped
 	wanted, _ := plan.positions(&q, &ignored)
-	if wanted, err = k.dropInvalid(ctx, wanted, fromTarget, &ignored); err != nil {
+	wanted, err = k.dropInvalid(ctx, wanted, fromTarget, &ignored)
+	if err != nil {
 		return nil
 	}
 	logStart, err := k.ListOffsets(ctx, remote.LogStart, q.topics.topics()...)
@@ -100,9 +105,11 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 		start, err := logStart(w.Topic, w.Partition)
 		current, hasOffset := plan.current.Lookup(w.Topic, w.Partition)
 
-		isOldOffset := w.Offset == oldOffsets[group.Partition{Topic: w.Topic, Index: w.Partition}]
+		isOldOffset := w.Offset == oldOffsets[w.topicPartition()]
 		isReadable := err == nil && w.Offset >= start
 		goesBack := !hasOffset || w.Offset < current.At
+
+		// Without a topic id, deleted offsets are the only sign that their topic was deleted.
 		mayBeRecreated := w.topicID == nil && (!hasOffset || plan.kafka.Deleted[w.Topic])
 		if isOldOffset && isReadable && goesBack && !mayBeRecreated {
 			safe.add(w.Topic, w.Partition)

@@ -45,7 +45,8 @@ func parseHistoryQuery(c *subcommand.Invocation) (q historyQuery, err error) {
 	if err := settings.OneOf(q.source, sourceAuto, sourceSidecars, sourceKafka); err != nil {
 		return q, exit.UsageError(fmt.Errorf("--source %q: %w", q.source, err))
 	}
-	if q.group, err = groupArg(c); err != nil {
+	q.group, err = groupArg(c)
+	if err != nil {
 		return q, err
 	}
 
@@ -57,6 +58,12 @@ func parseHistoryQuery(c *subcommand.Invocation) (q historyQuery, err error) {
 }
 
 func (q *historyQuery) selects(p group.Partition) bool { return q.topics.covers(p.Topic, p.Index) }
+
+// fallsBackToKafka reports whether Kafka's history may stand in for the sidecars', which has failed with err. That is
+// safe only if they do not know the group. After any other error, they may have commits that Kafka lacks.
+func (q *historyQuery) fallsBackToKafka(err error) bool {
+	return q.source != sourceSidecars && errors.As(err, new(remote.NoGroupError))
+}
 
 // sidecarHistory returns the sidecars' history, or nil if Kafka's is the only one to read.
 func (k *kafkaClient) sidecarHistory(
@@ -84,6 +91,15 @@ func decodeHistory(resp remote.Response, err error) (history *lag.CommitHistory,
 // errNotMirrored rules out Kafka's history: a group of the same name there may belong to another application.
 var errNotMirrored = errors.New("the group is not mirrored (--upstream-offsets), so Kafka does not have its history")
 
+// hasPrivateOffsets reports whether only the sidecars have a group's offsets. mode is its --upstream-offsets, if known,
+// and local is the sidecars' history, or nil.
+func hasPrivateOffsets(mode string, local *lag.CommitHistory) bool {
+	if local != nil && local.Upstream {
+		return false
+	}
+	return mode == ownership.Off.String() || mode == ownership.ImportOffsets.String()
+}
+
 // readKafkaHistory calls read with a group's partition of Kafka's own offsets topic. local is the sidecars'
 // history, or nil.
 func (k *kafkaClient) readKafkaHistory(
@@ -94,35 +110,45 @@ func (k *kafkaClient) readKafkaHistory(
 	if err != nil {
 		return err
 	}
-	private := s.Mode == ownership.Off.String() || s.Mode == ownership.ImportOffsets.String()
 	switch {
 	case s.kind == olderSidecar:
 		return fmt.Errorf("the sidecar at %s runs an older version, which cannot read Kafka's history; "+
 			"upgrade it, or set --bootstrap to a broker", k.Label)
-	case private && (local == nil || !local.Upstream):
+	case hasPrivateOffsets(s.Mode, local):
 		return errNotMirrored
 	case s.Outage && local != nil:
 		return errors.New("cannot read Kafka's history: the upstream cluster is unreachable; check 'offset-sidecar status'")
 	}
+
+	// This client id makes a sidecar serve Kafka's offsets topic instead of its own.
 	client, err := k.WithClientID(api.KafkaHistoryClientID)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
+
 	log, err := offsetslog.Open(ctx, client.Raw, q.group)
-	if err == nil {
-		log.Progress = c.Progress("records of " + phrase.Partition(group.OffsetsTopic, log.Partition) + " read")
-		err = read(log)
+	if err != nil {
+		return k.kafkaHistoryError(err)
+	}
+	log.Progress = c.Progress("records of " + phrase.Partition(group.OffsetsTopic, log.Partition) + " read")
+	if err := read(log); err != nil {
+		return k.kafkaHistoryError(err)
 	}
 
-	// The sidecars' own offsets may not have been mirrored yet.
-	offsetsAreKafkas := local == nil || local.Upstream
-	if err == nil && offsetsAreKafkas {
-		err = k.checkTrace(ctx, log, q.group)
-	}
-	switch {
-	case err == nil:
+	// The sidecars' own offsets may not have been mirrored yet, so they need not have left a trace.
+	if local != nil && !local.Upstream {
 		return nil
+	}
+	if err := k.checkTrace(ctx, log, q.group); err != nil {
+		return k.kafkaHistoryError(err)
+	}
+	return nil
+}
+
+// kafkaHistoryError wraps an error from reading Kafka's history, with the fix if one is known.
+func (k *kafkaClient) kafkaHistoryError(err error) error {
+	switch {
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
 		err = errors.New("access is denied; grant Read on that topic to the login in --command-config, " +
 			"or to the sidecar's login if you use none")

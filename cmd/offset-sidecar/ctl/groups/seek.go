@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +18,10 @@ import (
 // groupsSeek implements 'groups seek'.
 func groupsSeek(c *subcommand.Invocation) error {
 	selected, err := parseSelection(c)
-	if err = cmp.Or(err, checkLiveFlags(c)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := checkLiveFlags(c); err != nil {
 		return err
 	}
 	hasTopics := len(selected) > 0 || c.Bool("all-topics")

@@ -4,8 +4,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // The sidecars' history has a gap wherever a group could have been reset in Kafka without their knowledge:
@@ -18,7 +20,9 @@ const unthinnedFor = 10 * time.Minute
 
 // readSidecars sets the plan's offsets from the sidecars' history. mode is the group's --upstream-offsets, if known.
 func (p *undoPlan) readSidecars(mode string) {
-	p.isPrivate = !p.local.Upstream && (mode == ownership.Off.String() || mode == ownership.ImportOffsets.String())
+	p.isPrivate = hasPrivateOffsets(mode, p.local)
+
+	// A reset in Kafka cannot reach a group whose offsets are never imported.
 	mayHaveGaps := p.local.Upstream || mode != ownership.Off.String()
 
 	entries := map[group.Partition][]group.Commit{}
@@ -30,15 +34,18 @@ func (p *undoPlan) readSidecars(mode string) {
 	}
 
 	for partition, newestFirst := range entries {
-		i := slices.IndexFunc(newestFirst, func(c group.Commit) bool { return !c.At.After(p.then) })
-		if i < 0 {
-			p.offsets[partition] = pastOffset{Commit: newestFirst[len(newestFirst)-1]}
+		inForce := slices.IndexFunc(newestFirst, func(c group.Commit) bool { return !c.At.After(p.then) })
+		if inForce < 0 {
+			earliest := newestFirst[len(newestFirst)-1]
+			p.offsets[partition] = pastOffset{Commit: earliest, state: unrecorded}
 			continue
 		}
 
-		past := pastOffset{Commit: newestFirst[i], state: inSidecars}
-		later := newestFirst[:i]
+		past := pastOffset{Commit: newestFirst[inForce], state: inSidecars}
+		later := newestFirst[:inForce]
 		slices.Reverse(later)
+
+		// At the very time of an entry, the offset is certain, whatever followed.
 		if mayHaveGaps && !p.isTimeOf(past.Commit) && p.hasGapAfter(past.Commit, later) {
 			past.state = inGap
 		}
@@ -55,21 +62,21 @@ func (p *undoPlan) hasGapAfter(entry group.Commit, later []group.Commit) bool {
 		return later[0].Imported || p.mayHideAdoption(later) || p.mayHideImport(entry, later[0])
 	}
 
-	current, exists := p.current.Lookup(entry.Topic, entry.Partition)
-	if !exists {
-		current.At = -1
-	}
+	// A transactional group's offsets are upstream too, but the sidecars see its commits.
 	kafkaOwnsGroup := p.local.Upstream && !p.local.Transactional
-	movedInKafka := !p.isPrivate && current.At != entry.Offset
+	movedInKafka := !p.isPrivate && offsetIn(p.current, entry.Topic, entry.Partition) != entry.Offset
 	return kafkaOwnsGroup || movedInKafka
 }
 
 // mayHideAdoption reports whether entries may start with an adoption by a version up to 0.5.0. That left a plain
 // deletion, and then an import which such a version neither marks nor keeps when it thins the history.
 func (p *undoPlan) mayHideAdoption(entries []group.Commit) bool {
-	if len(entries) < 2 || entries[0].Offset >= 0 {
+	continuesAfterDeletion := len(entries) >= 2 && entries[0].Offset < 0
+	if !continuesAfterDeletion {
 		return false
 	}
+
+	// The absence of an import proves something only if it would have been marked, and not been thinned out yet.
 	wouldShowImport := p.local.MarksImports && p.local.Now.Sub(entries[0].At) < unthinnedFor
 	return entries[1].Imported || !wouldShowImport
 }
@@ -80,4 +87,17 @@ func (p *undoPlan) mayHideImport(entry, next group.Commit) bool {
 	return p.hasUnmarkedImports() && next.At.Sub(entry.At) >= ownership.DefaultIdleAfter
 }
 
+// hasUnmarkedImports reports whether the sidecars' history may have imports that look like ordinary commits.
 func (p *undoPlan) hasUnmarkedImports() bool { return !p.local.MarksImports && !p.isPrivate }
+
+// ignoreGaps makes the plan use the sidecars' last entry before each gap, with a warning.
+func (p *undoPlan) ignoreGaps(c *subcommand.Invocation) {
+	gaps := p.partitionsIn(inGap)
+	for _, partition := range gaps {
+		p.useSidecars(partition)
+	}
+	if len(gaps) > 0 {
+		phrase.Fprintf(c.Stderr, "warning: the sidecars' history does not cover that time in %s. "+
+			"If the group had been rewound in Kafka, this plan can skip records.\n\n", listPartitions(gaps))
+	}
+}

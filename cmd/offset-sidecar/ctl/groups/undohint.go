@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -29,30 +29,41 @@ func queryOf(changes []change) *historyQuery {
 	return q
 }
 
-// printUndo prints how to revert changes that were made after the given time, and have created newGroups.
+// printUndo prints how to revert changes that were made after the given time, and have created newGroups. Both lists
+// are sorted by group.
 func (k *kafkaClient) printUndo(
 	ctx context.Context, c *subcommand.Invocation, changes []change, newGroups []string, before time.Time,
 ) {
-	var replaced, added []change
-	for i, d := range changes { // sorted by group
-		switch _, isNew := slices.BinarySearch(newGroups, d.Group); {
-		case d.oldOffset >= 0:
-			replaced = append(replaced, d)
-		case !isNew:
-			added = append(added, d)
-		case i == 0 || changes[i-1].Group != d.Group:
-			phrase.Fprintf(c.Stdout, "To undo: offset-sidecar groups delete%s --execute %s\n",
-				remote.RepeatAddress(c), phrase.GroupArgs(d.Group))
+	var replaced []change
+	var created []string
+	firstOffsets := 0
+	for _, done := range changes {
+		_, isInNewGroup := slices.BinarySearch(newGroups, done.Group)
+		switch {
+		case done.oldOffset >= 0:
+			replaced = append(replaced, done)
+		case isInNewGroup:
+			created = append(created, done.Group)
+		default:
+			firstOffsets++
 		}
 	}
-	if len(replaced) > 0 && k.undoRestores(ctx, c, replaced, before) {
-		phrase.Fprintf(c.Stdout, "To undo: %s\n", undoCommand(c, queryOf(replaced), before))
-	} else if len(replaced) > 0 {
-		phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, replaced))
+
+	for _, id := range slices.Compact(created) {
+		phrase.Fprintf(c.Stdout, "To undo: offset-sidecar groups delete%s --execute %s\n",
+			remote.RepeatAddress(c), phrase.GroupArgs(id))
 	}
-	printUndoOfFirstOffsets(c, len(added))
+	if len(replaced) > 0 {
+		if k.undoRestores(ctx, c, replaced, before) {
+			phrase.Fprintf(c.Stdout, "To undo: %s\n", undoCommand(c, queryOf(replaced), before))
+		} else {
+			phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, replaced))
+		}
+	}
+	printUndoOfFirstOffsets(c, firstOffsets)
 }
 
+// printUndoOfFirstOffsets prints how to revert n partitions that had no offset, which 'groups undo' leaves unchanged.
 func printUndoOfFirstOffsets(c *subcommand.Invocation, n int) {
 	if n > 0 {
 		phrase.Fprintf(c.Stdout, "%s had no offset before. To undo that, stop the consumers and use "+
@@ -61,19 +72,29 @@ func printUndoOfFirstOffsets(c *subcommand.Invocation, n int) {
 }
 
 // undoRestores reports whether 'groups undo' would find the old offsets. The history may be unreadable, or use a clock
-// that differs from ours.
+// that differs from ours. The changes are sorted by group.
 func (k *kafkaClient) undoRestores(ctx context.Context, c *subcommand.Invocation, changes []change, at time.Time) bool {
+	// An undo takes a single group.
 	if changes[0].Group != changes[len(changes)-1].Group {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
 	defer cancel()
-	k.server = nil // it may describe another group, such as the source of a clone
-	plan, err := k.planUndo(ctx, c, queryOf(changes), at)
-	return err == nil && !slices.ContainsFunc(changes, func(c change) bool {
-		past := plan.offsets[group.Partition{Topic: c.Topic, Index: c.Partition}]
-		return !past.isRestorable() || past.Offset != c.oldOffset
-	})
+
+	// What k knows of the server may describe another group, such as the source of a clone.
+	unidentified := &kafkaClient{Kafka: k.Kafka, adminMatches: k.adminMatches}
+	plan, err := unidentified.planUndo(ctx, c, queryOf(changes), at)
+	if err != nil {
+		return false
+	}
+
+	for _, done := range changes {
+		past := plan.offsets[done.topicPartition()]
+		if !past.isRestorable() || past.Offset != done.oldOffset {
+			return false
+		}
+	}
+	return true
 }
 
 // restoreCommand returns a command that contains the old offsets, and so needs no history.
@@ -82,12 +103,14 @@ func restoreCommand(c *subcommand.Invocation, changes []change) string {
 		return fmt.Sprintf("offset-sidecar groups seek --to %d%s%s %s", changes[0].oldOffset,
 			topicArgs(queryOf(changes).topics...), remote.ExecuteFlags(c), phrase.GroupArgs(changes[0].Group))
 	}
-	text := []byte(`printf '%s\n'`)
-	for _, d := range changes {
-		row := fmt.Sprintf("%s,%s,%d,%d", offsetfile.QuoteCSV(d.Group), d.Topic, d.Partition, d.oldOffset)
-		text = fmt.Append(text, " ", phrase.ShellQuote(row))
+
+	var rows []string
+	for _, done := range changes {
+		row := fmt.Sprintf("%s,%s,%d,%d", offsetfile.QuoteCSV(done.Group), done.Topic, done.Partition, done.oldOffset)
+		rows = append(rows, phrase.ShellQuote(row))
 	}
-	return string(text) + " | offset-sidecar groups import" + remote.ExecuteFlags(c) + " -"
+	printRows := `printf '%s\n' ` + strings.Join(rows, " ")
+	return printRows + " | offset-sidecar groups import" + remote.ExecuteFlags(c) + " -"
 }
 
 // undoPoint returns a time for 'groups undo' that includes every earlier commit and no later change. The history has

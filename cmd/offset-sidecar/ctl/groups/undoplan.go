@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -29,15 +28,21 @@ type undoPlan struct {
 	then    time.Time
 	offsets map[group.Partition]pastOffset
 
-	current      kadm.OffsetResponses
-	lastDeletion time.Time // of any offset, in either history
+	// current has the offsets that the undo would replace.
+	current kadm.OffsetResponses
+	// lastDeletion is when any of the group's offsets was last deleted, according to either history.
+	lastDeletion time.Time
 
-	local     *lag.CommitHistory // nil if the sidecars' history is not used
-	isPrivate bool               // the group's offsets are not in Kafka
+	// local is the sidecars' history, or nil if that is not used.
+	local *lag.CommitHistory
+	// isPrivate is set if the group's offsets are not in Kafka.
+	isPrivate bool
 
-	kafka     offsetslog.Snapshot // empty if Kafka's history was not read
-	kafkaErr  error               // why it could not be read
-	partition int32               // of Kafka's offsets topic
+	// kafka is Kafka's history, from offsetsPartition of its offsets topic. It is empty if that was not read.
+	kafka            offsetslog.Snapshot
+	offsetsPartition int32
+	// kafkaErr is why Kafka's history could not be read. It is set only if the plan can do with local instead.
+	kafkaErr error
 }
 
 // pastOffset is what is known about one partition at the plan's time. Its Commit is the last one up to then. In the
@@ -68,7 +73,7 @@ func (k *kafkaClient) planUndo(
 	// The current offsets are read first, so that a running consumer's latest commit is also in the history.
 	current, currentErr := k.CommittedOffsets(ctx, q.group)
 	local, localErr := k.sidecarHistory(ctx, c, q)
-	if localErr != nil && (q.source == sourceSidecars || !errors.As(localErr, new(remote.NoGroupError))) {
+	if localErr != nil && !q.fallsBackToKafka(localErr) {
 		return nil, localErr
 	}
 	if currentErr != nil {
@@ -78,14 +83,17 @@ func (k *kafkaClient) planUndo(
 	p := &undoPlan{then: then, offsets: map[group.Partition]pastOffset{}, current: current, local: local}
 	if local == nil {
 		err := k.addKafkaHistory(ctx, c, q, p)
+
+		// That the sidecars do not know the group is an error only if Kafka has nothing either.
 		if err != nil || len(p.offsets) == 0 {
 			err = errors.Join(localErr, err)
 		}
 		return p, err
 	}
 
+	// A partition that the history lacks must be reported, not overlooked.
 	for _, partition := range p.currentPartitions(q) {
-		p.offsets[partition] = pastOffset{}
+		p.offsets[partition] = pastOffset{state: unrecorded}
 	}
 	local.Filter(time.Time{}, q.topics...)
 	p.readSidecars(k.server.Mode)
@@ -93,17 +101,32 @@ func (k *kafkaClient) planUndo(
 		return p, nil
 	}
 
+	// Kafka can only make a complete plan more exact, which is not worth a long wait.
 	if p.isComplete() {
+		_, oldest := p.ages()
+		isExact := oldest <= clockSkew
+
 		// Only a current sidecar says whether the group of that name in Kafka is the same one.
-		if _, oldest := p.ages(); oldest <= clockSkew || k.server.kind != currentSidecar {
+		if isExact || k.server.kind != currentSidecar {
 			return p, nil
 		}
+
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, refineTimeout)
 		defer cancel()
 	}
 	p.kafkaErr = k.addKafkaHistory(ctx, c, q, p)
 	return p, nil
+}
+
+// useSidecars decides a partition in favour of the sidecars' entry, even if a gap follows it.
+func (p *undoPlan) useSidecars(partition group.Partition) {
+	p.offsets[partition] = pastOffset{Commit: p.offsets[partition].Commit, state: inSidecars}
+}
+
+// useKafka decides a partition in favour of Kafka's commit.
+func (p *undoPlan) useKafka(partition group.Partition) {
+	p.offsets[partition] = pastOffset{Commit: p.kafka.Commits[partition], state: inKafka}
 }
 
 // currentPartitions returns the selected partitions that have an offset now.
@@ -133,138 +156,26 @@ func (p *undoPlan) partitionsIn(states ...pastState) (partitions []group.Partiti
 	return partitions
 }
 
+// addKafkaHistory reads Kafka's history and merges it into the plan.
 func (k *kafkaClient) addKafkaHistory(
 	ctx context.Context, c *subcommand.Invocation, q *historyQuery, p *undoPlan,
 ) error {
+	isWanted := func(partition group.Partition) bool {
+		// Through a sidecar, that name means the sidecars' own log, whose offsets are never mirrored.
+		isSidecarsLog := partition.Topic == group.OffsetsTopic && k.server.kind != plainBroker
+		return q.selects(partition) && !isSidecarsLog
+	}
+
 	return k.readKafkaHistory(ctx, c, q, p.local, func(log *offsetslog.Log) error {
-		snapshot, err := log.AsOf(ctx, p.then, p.currentPartitions(q), func(partition group.Partition) bool {
-			// Through a sidecar, that name means the sidecars' own log, whose offsets are never mirrored.
-			return q.selects(partition) && (partition.Topic != group.OffsetsTopic || k.server.kind == plainBroker)
-		})
+		snapshot, err := log.AsOf(ctx, p.then, p.currentPartitions(q), isWanted)
 		if err != nil {
 			return err
 		}
 
-		p.partition = log.Partition
+		p.offsetsPartition = log.Partition
 		p.readKafka(snapshot)
 		return nil
 	})
-}
-
-// readKafka chooses between Kafka's offset and the sidecars' in each partition.
-func (p *undoPlan) readKafka(snapshot *offsetslog.Snapshot) {
-	p.kafka = *snapshot
-	if !snapshot.LastDeletion.IsZero() {
-		p.lastDeletion = snapshot.LastDeletion
-	}
-	p.addMissingInKafka()
-
-	var isCopy map[group.Partition]bool
-	if p.local != nil {
-		p.backdateLateCopies()
-		p.lendTopicIDs()
-		isCopy = p.findCopies()
-	}
-	for partition, theirs := range p.kafka.Commits {
-		own := p.offsets[partition]
-		if p.prefersKafka(own, theirs, isCopy[partition]) {
-			p.offsets[partition] = pastOffset{theirs, inKafka}
-		} else {
-			p.offsets[partition] = pastOffset{own.Commit, inSidecars}
-		}
-	}
-}
-
-// prefersKafka decides a partition in which Kafka's history covers the time, with the commit theirs.
-func (p *undoPlan) prefersKafka(own pastOffset, theirs group.Commit, isCopy bool) bool {
-	switch {
-	case own.isMissing():
-		return true
-	case rewinds(own.Commit, theirs):
-		return false
-	case own.state == inGap:
-		return true
-	case p.local.Upstream:
-		return theirs.Offset == own.Offset || theirs.At.After(own.At)
-	}
-
-	isCloser := theirs.Offset != own.Offset && theirs.At.Sub(own.At) > clockSkew
-	return isCloser && (!isCopy || rewinds(theirs, own.Commit))
-}
-
-// addMissingInKafka handles the partitions in which Kafka's history has no commit up to the time.
-func (p *undoPlan) addMissingInKafka() {
-	sidecarsHadGroup := len(p.partitionsIn(inSidecars)) > 0 && p.local.More == 0 && !p.local.Upstream
-	for partition, earliest := range p.kafka.Missing {
-		past := p.offsets[partition]
-		neverUsedKafka := !p.kafka.Compacted && !earliest.IsZero()
-		isNewPartition := sidecarsHadGroup && !past.At.IsZero() && !past.Imported
-		switch {
-		case past.state == inGap && neverUsedKafka:
-			past.state = inSidecars
-		case past.state == unrecorded && p.kafka.Compacted && !isNewPartition:
-			past.state = compacted
-		}
-
-		startsEarlier := !earliest.IsZero() && (past.At.IsZero() || earliest.Before(past.At))
-		if past.isMissing() && startsEarlier {
-			past.At = earliest
-		}
-		p.offsets[partition] = past
-	}
-}
-
-// rewinds reports whether c is lower than previous, and no earlier.
-func rewinds(c, previous group.Commit) bool {
-	return c.Offset < previous.Offset && !c.At.Before(previous.At)
-}
-
-// withinCopyDelay reports whether Kafka, at the time copied, may have received the sidecars' commit of the time original.
-func withinCopyDelay(original, copied time.Time) bool {
-	delay := copied.Sub(original)
-	return delay >= -clockSkew && delay <= maxCopyDelay+clockSkew
-}
-
-// backdateLateCopies resets the time of Kafka's copy of a rewound commit to the original's, or it would hide the rewind.
-func (p *undoPlan) backdateLateCopies() {
-	for _, c := range p.local.Commits {
-		partition := c.TopicPartition()
-		theirs := p.kafka.Commits[partition]
-		isCopy := theirs.Offset == c.Offset && withinCopyDelay(c.At, theirs.At)
-		if isCopy && rewinds(p.offsets[partition].Commit, c) {
-			theirs.At = c.At
-			p.kafka.Commits[partition] = theirs
-		}
-	}
-}
-
-// findCopies returns the partitions whose commit in Kafka the sidecars have too. Their clock then decides its time.
-func (p *undoPlan) findCopies() map[group.Partition]bool {
-	isCopy := map[group.Partition]bool{}
-	for _, c := range p.local.Commits {
-		theirs := p.kafka.Commits[c.TopicPartition()]
-		if theirs.Offset == c.Offset && theirs.At.Sub(c.At).Abs() <= clockSkew {
-			isCopy[c.TopicPartition()] = true
-		}
-	}
-	return isCopy
-}
-
-// lendTopicIDs adds the sidecars' topic ids to Kafka's commits, because older brokers store none.
-func (p *undoPlan) lendTopicIDs() {
-	ids := map[string][]byte{}
-	for _, c := range slices.Backward(p.local.Commits) {
-		if c.TopicID != nil && !c.At.After(p.then) {
-			ids[c.Topic] = c.TopicID
-		}
-	}
-
-	for partition, theirs := range p.kafka.Commits {
-		if theirs.TopicID == nil {
-			theirs.TopicID = ids[partition.Topic]
-			p.kafka.Commits[partition] = theirs
-		}
-	}
 }
 
 // ages returns how much older than the time the plan's newest and oldest offsets are.

@@ -1,0 +1,175 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
+)
+
+// historyReader reads the commits that 'groups history' shows.
+type historyReader struct {
+	invocation *subcommand.Invocation
+	query      *historyQuery
+	// since is zero if the whole history is wanted.
+	since time.Time
+	// Without --bootstrap, client is nil until Kafka's history is needed, because the client port may require a login.
+	client *kafkaClient
+}
+
+// readHistory returns the sidecars' history. If that does not cover the period, it adds Kafka's.
+func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*sourcedHistory, error) {
+	ctx, stop := c.Interruptible()
+	defer stop()
+	reader := &historyReader{invocation: c, query: q, since: since}
+	defer reader.close()
+
+	if c.IsSet("bootstrap") {
+		client, err := bootstrapGroups(ctx, c)
+		if err != nil {
+			return nil, err
+		}
+		reader.client = client
+	}
+
+	local, err := reader.readSidecars(ctx)
+	if err != nil && !q.fallsBackToKafka(err) {
+		return nil, err
+	}
+	if local == nil {
+		return reader.kafkaOnly(ctx, err)
+	}
+	return reader.complete(ctx, local)
+}
+
+func (r *historyReader) close() {
+	if r.client != nil {
+		r.client.Close()
+	}
+}
+
+// readSidecars returns the sidecars' history, or nil if Kafka's is the only one to read.
+func (r *historyReader) readSidecars(ctx context.Context) (*lag.CommitHistory, error) {
+	if r.client != nil {
+		return r.client.sidecarHistory(ctx, r.invocation, r.query)
+	}
+	if r.query.source == sourceKafka {
+		return nil, nil
+	}
+	return decodeHistory(adminView(r.invocation, api.HistoryView, r.query.group))
+}
+
+// readKafka returns the selected part of Kafka's history. local is the sidecars' history, or nil.
+func (r *historyReader) readKafka(ctx context.Context, local *lag.CommitHistory) (*lag.CommitHistory, error) {
+	if r.client == nil {
+		client, err := bootstrapByAdmin(ctx, r.invocation)
+		if err != nil {
+			return nil, err
+		}
+		r.client = client
+	}
+
+	history := &lag.CommitHistory{Group: r.query.group, Now: time.Now()}
+	err := r.client.readKafkaHistory(ctx, r.invocation, r.query, local, func(log *offsetslog.Log) error {
+		period, err := log.Since(ctx, r.since, r.query.selects)
+		if err != nil {
+			return err
+		}
+		history.Commits = period.Commits
+		history.More = period.Omitted
+		history.Earlier = period.Earlier
+		return nil
+	})
+	return history, err
+}
+
+// kafkaOnly returns Kafka's history. localErr is why there is none from the sidecars, if they were asked.
+func (r *historyReader) kafkaOnly(ctx context.Context, localErr error) (*sourcedHistory, error) {
+	history, err := r.readKafka(ctx, nil)
+	if err != nil {
+		return nil, errors.Join(localErr, err)
+	}
+
+	// An empty history suggests a mistyped group, unless a filter explains it.
+	if len(history.Commits) == 0 {
+		if localErr != nil {
+			return nil, localErr
+		}
+		if r.since.IsZero() && len(r.query.topics) == 0 {
+			return nil, r.client.noKafkaHistoryError(ctx, r.query.group)
+		}
+	}
+	return &sourcedHistory{*history, sourceKafka}, nil
+}
+
+// complete returns the selected part of the sidecars' history, with Kafka's commits if it starts too late or has gaps.
+// If Kafka's history cannot be read, it only warns.
+func (r *historyReader) complete(ctx context.Context, local *lag.CommitHistory) (*sourcedHistory, error) {
+	localStart := startOf(local)
+	local.Filter(r.since, r.query.topics...)
+
+	// An import stands for commits that went directly to Kafka.
+	hasImports := slices.ContainsFunc(local.Commits, func(c group.Commit) bool { return c.Imported })
+	hasPeriod := !r.since.IsZero()
+	hasGaps := local.Upstream || (hasPeriod && hasImports)
+	startsTooLate := hasPeriod && localStart.After(r.since)
+	isComplete := !hasGaps && !startsTooLate
+	if isComplete || r.query.source == sourceSidecars {
+		return &sourcedHistory{*local, sourceSidecars}, nil
+	}
+
+	kafka, err := r.readKafka(ctx, local)
+	if err != nil && !errors.Is(err, errNotMirrored) {
+		fmt.Fprintln(r.invocation.Stderr, "warning: Kafka may have more commits:", err)
+	}
+
+	kafkaHasCommits := err == nil && len(kafka.Commits) > 0
+	if kafkaHasCommits && (hasGaps || startOf(kafka).Before(localStart)) {
+		addMissingCommits(local, kafka)
+		return &sourcedHistory{*local, sourceBoth}, nil
+	}
+	return &sourcedHistory{*local, sourceSidecars}, ctx.Err()
+}
+
+// addMissingCommits adds Kafka's commits to the sidecars' history, except for its copies of theirs.
+func addMissingCommits(local, kafka *lag.CommitHistory) {
+	type position struct {
+		partition group.Partition
+		offset    int64
+	}
+	known := map[position][]time.Time{}
+	for _, c := range local.Commits {
+		at := position{c.TopicPartition(), c.Offset}
+		known[at] = append(known[at], c.At)
+	}
+
+	for _, c := range kafka.Commits {
+		isOriginal := func(at time.Time) bool { return withinCopyDelay(at, c.At) }
+		if !slices.ContainsFunc(known[position{c.TopicPartition(), c.Offset}], isOriginal) {
+			local.Commits = append(local.Commits, c)
+		}
+	}
+	slices.SortStableFunc(local.Commits, func(a, b group.Commit) int { return b.At.Compare(a.At) })
+	local.More += kafka.More
+
+	for partition, c := range kafka.Earlier {
+		if c.At.After(local.Earlier[partition].At) {
+			local.Earlier[partition] = c
+		}
+	}
+}
+
+// startOf returns the time of a history's oldest commit, or else the present.
+func startOf(history *lag.CommitHistory) time.Time {
+	if n := len(history.Commits); n > 0 {
+		return history.Commits[n-1].At
+	}
+	return history.Now
+}

@@ -1,0 +1,204 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// print introduces the table of an undo. unknown names the partitions that it leaves unchanged.
+func (p *undoPlan) print(c *subcommand.Invocation, id string, s *server, unknown []string) {
+	if len(p.current) == 0 && p.lastDeletion.After(p.then) {
+		phrase.Fprintf(c.Stdout, "The group's offsets were deleted at %s.\n", phrase.TimeArg(p.lastDeletion.Local()))
+	}
+	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n", phrase.Group(id), phrase.TimeArg(p.then))
+	p.printSource(c, s)
+
+	p.warnOfUnreadHistory(c)
+	p.warnOfRecreatedTopics(c)
+	if len(unknown) > 0 {
+		fmt.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n%s\n\n",
+			strings.Join(unknown, ", "), p.whyUnknown(c))
+	}
+}
+
+// printSource prints where the plan comes from, and how exact it is.
+func (p *undoPlan) printSource(c *subcommand.Invocation, s *server) {
+	const precision = 100 * time.Millisecond
+	newest, oldest := p.ages()
+	age := fmt.Sprintf("The commits are up to %v older than that time", oldest.Truncate(precision)+precision)
+
+	// One idle partition would hide how exact the others are.
+	if oldest-newest > time.Minute {
+		age += fmt.Sprintf(" (the newest: %v)", newest.Round(precision))
+	}
+
+	fromSidecars := p.partitionsIn(inSidecars)
+	source := "Source: Kafka's history (" + phrase.Partition(group.OffsetsTopic, p.offsetsPartition) + ")"
+	switch {
+	case len(p.partitionsIn(inKafka)) == 0:
+		fmt.Fprintf(c.Stdout, "Source: the sidecars' history. %s.\n"+
+			"If it has dropped later ones, their records are repeated too.\n\n", age)
+	case len(fromSidecars) > 0:
+		phrase.Fprintf(c.Stdout, "%s, and the sidecars' for %s. %s.\n\n", source, listPartitions(fromSidecars), age)
+	case s.kind == currentSidecar:
+		fmt.Fprintf(c.Stdout, "%s. %s.\nThey are the last that Kafka had received; "+
+			"the sidecars normally copy a commit within %s.\n\n", source, age, phrase.Escape(s.MirrorEvery))
+	default:
+		fmt.Fprintf(c.Stdout, "%s. %s.\nThey are the last that Kafka had received.\n\n", source, age)
+	}
+}
+
+// warnOfUnreadHistory warns if Kafka's history could not be read, and could have changed the plan.
+func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
+	if p.kafkaErr == nil || errors.Is(p.kafkaErr, errNotMirrored) {
+		return
+	}
+
+	// The messages about these partitions already include the error.
+	if len(p.partitionsIn(unrecorded, inGap)) > 0 {
+		return
+	}
+	if errors.Is(p.kafkaErr, context.DeadlineExceeded) {
+		fmt.Fprint(c.Stderr, "Kafka may have later commits, but reading them takes longer; add --source kafka.\n\n")
+		return
+	}
+
+	_, oldest := p.ages()
+	isCoarse := oldest > time.Minute
+	mayMissCommits := p.local.Upstream || p.hasUnmarkedImports()
+	if isCoarse || mayMissCommits {
+		fmt.Fprintf(c.Stderr, "warning: Kafka may have later commits: %v\n\n", p.kafkaErr)
+	}
+}
+
+// warnOfRecreatedTopics names the topics whose commits in Kafka's history have no topic id. dropInvalid checks the rest.
+func (p *undoPlan) warnOfRecreatedTopics(c *subcommand.Invocation) {
+	var unverified, deleted []string
+	for _, partition := range p.partitionsIn(inKafka) {
+		past := p.offsets[partition]
+		if !past.isRestorable() || past.TopicID != nil {
+			continue
+		}
+
+		// Kafka deletes a group's offsets along with their topic.
+		if p.kafka.Deleted[past.Topic] {
+			deleted = append(deleted, past.Topic)
+		} else {
+			unverified = append(unverified, past.Topic)
+		}
+	}
+
+	if len(deleted) > 0 {
+		phrase.Fprintf(c.Stderr, "warning: %s may have been recreated: the group's offsets there were deleted after that "+
+			"time. In a recreated topic, this plan can skip records.\n\n", strings.Join(slices.Compact(deleted), ", "))
+	}
+	if len(unverified) > 0 {
+		phrase.Fprintf(c.Stderr, "warning: these commits have no topic id; check that %s has not been recreated since.\n\n",
+			strings.Join(slices.Compact(unverified), ", "))
+	}
+}
+
+// explainGaps prints why the partitions in a gap are not restored, and what the user can do.
+func (p *undoPlan) explainGaps(c *subcommand.Invocation) {
+	cause := "Kafka's history does not reach back that far; compaction removes older commits."
+	if p.kafkaErr != nil {
+		cause = p.kafkaErr.Error()
+	}
+	phrase.Fprintf(c.Stderr, "The sidecars' history does not cover that time in %s: "+
+		"the group may have been rewound directly in Kafka.\n%s\n"+
+		"Choose the time of a row in 'offset-sidecar groups history'. "+
+		"To restore the last offsets that the sidecars saw, which can skip records, add --source sidecars.\n\n",
+		listPartitions(p.partitionsIn(inGap)), cause)
+}
+
+func listPartitions(partitions []group.Partition) string {
+	var names []string
+	for _, p := range partitions {
+		names = append(names, phrase.Partition(p.Topic, p.Index))
+	}
+	return phrase.ShortList(names, " and ")
+}
+
+// noOffsetsError returns the error for a plan that has nothing to restore.
+func (p *undoPlan) noOffsetsError(c *subcommand.Invocation, q *historyQuery, unknown []string) error {
+	var selected, where string
+	if len(q.topics) > 0 {
+		selected = " for" + phrase.Escape(topicArgs(q.topics...))
+	}
+	if len(unknown) > 0 {
+		where = " in " + phrase.ShortList(unknown, " and ")
+	}
+	return fmt.Errorf("the history of group %s has no offsets%s as of %s%s. %s",
+		phrase.Group(q.group), selected, phrase.TimeArg(p.then), where, p.whyUnknown(c))
+}
+
+// historyAge is how long the sidecars keep old commits, at most.
+const historyAge = 30 * 24 * time.Hour
+
+// whyUnknown explains why the plan has no offset in some partitions.
+func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
+	var firstCommits, deletions []time.Time
+	for _, past := range p.offsets {
+		if past.isMissing() && !past.At.IsZero() {
+			firstCommits = append(firstCommits, past.At.Local())
+		} else if past.isKnown() && past.Offset < 0 {
+			deletions = append(deletions, past.At.Local())
+		}
+	}
+
+	var text string
+	switch {
+	case len(firstCommits) > 0:
+		earliest := slices.MinFunc(firstCommits, time.Time.Compare)
+		text = "The history's earliest time is " + phrase.TimeArg(earliest) + ": " + p.whyHistoryIsShort() + "."
+	case len(p.partitionsIn(unrecorded, compacted)) > 0:
+		text = p.whyHistoryIsShort() + "."
+	case len(deletions) > 0:
+		latest := slices.MaxFunc(deletions, time.Time.Compare)
+		return "The offsets had been deleted at " + phrase.TimeArg(latest) +
+			"; to restore them, choose a time before that."
+	default:
+		text = "It has no commits there."
+	}
+
+	sourceArg := remote.RepeatFlags(c, "source")
+	usesBothHistories := sourceArg == "" && p.local != nil
+	mentionsKafka := len(p.partitionsIn(compacted)) > 0
+	if p.kafkaErr != nil {
+		text += "\n" + p.kafkaErr.Error()
+	} else if usesBothHistories && !mentionsKafka {
+		text += " Kafka's history is no more complete."
+	}
+
+	return text + "\nTo list the commits that are left: offset-sidecar groups history --since " +
+		phrase.TimeArg(p.then) + sourceArg + remote.RepeatAddress(c) + " " + phrase.GroupArgs(c.Args[0])
+}
+
+// whyHistoryIsShort returns the likeliest reason why the history does not reach back to the plan's time.
+func (p *undoPlan) whyHistoryIsShort() string {
+	isCompacted := len(p.partitionsIn(compacted)) > 0
+	switch {
+	case isCompacted && p.kafka.IsRedpanda:
+		return "if there were earlier commits, Redpanda may have compacted " + group.OffsetsTopic +
+			" (see its cluster property min_compaction_lag_ms)"
+	case isCompacted:
+		return "Kafka has compacted " + group.OffsetsTopic + ", which removes older commits"
+	case p.local == nil:
+		return "Kafka has no earlier commit of the group there"
+	case p.local.More > 0:
+		return "it is too large to read in full"
+	case p.local.Now.Sub(p.then) > historyAge:
+		return "commits are kept for 30 days at most"
+	}
+	return "it begins with the first commit through the sidecars, begins again if they all lose their disks, " +
+		"and is thinned out when it is full"
+}
