@@ -2,7 +2,6 @@ package groups
 
 import (
 	"io"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -21,6 +20,7 @@ func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
 		}
 	}
 
+	// The list can be shortened only if it is clear who is left out of it.
 	names := allMemberNames(affected)
 	if len(affected) == len(d.Members) {
 		names = memberNames(affected)
@@ -34,7 +34,8 @@ func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
 
 // rebalanceEffect returns what a rebalance does to the partitions that a command does not name.
 func rebalanceEffect(d *group.Description, hasEager bool) string {
-	switch isKIP848 := d.Type == group.ConsumerType; {
+	isKIP848 := d.Type == group.ConsumerType
+	switch {
 	case isKIP848 && hasEager:
 		return "Members that use the classic protocol may stop reading until they have rejoined."
 	case isKIP848:
@@ -65,7 +66,7 @@ func mayBeEager(d *group.Description, m *group.MemberDescription) bool {
 func ownsAny(m *group.MemberDescription, targets []group.Target) bool {
 	for _, owned := range m.Partitions {
 		for _, index := range owned.Partitions {
-			if slices.ContainsFunc(targets, func(t group.Target) bool { return covers(t, owned.Topic, index) }) {
+			if anyCovers(targets, owned.Topic, index) {
 				return true
 			}
 		}

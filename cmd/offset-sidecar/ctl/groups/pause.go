@@ -1,16 +1,13 @@
 package groups
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -37,14 +34,18 @@ var untilFlag = []cli.Flag{&cli.StringFlag{
 	Name: "until", Usage: "resume automatically at `TIME`: " + phrase.FutureTimeHelp, DefaultText: "never",
 }}
 
-// pauseChange is a pause or resume of one group.
+// pauseChange is a pause or resume of one group. plan sets its fields, and run only reads them.
 type pauseChange struct {
 	progress
-	kafka   *kafkaClient
-	cmd     group.Command
-	resumed []group.Partition // the partitions that the members should get back
-	before  group.Pauses
-	stalled []group.MemberName // those in cmd.Stalled
+	kafka *kafkaClient
+	cmd   group.Command
+
+	// before has the pauses that an undo must bring back.
+	before group.Pauses
+	// resumed has the partitions that the members should get back after a resume.
+	resumed []group.Partition
+	// stalled has the names of the members in cmd.Stalled.
+	stalled []group.MemberName
 }
 
 // groupsPause returns the implementation of 'groups pause' or 'groups resume'.
@@ -54,51 +55,70 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 		if err != nil {
 			return err
 		}
-		targets, err := parseSelection(c)
+		cmd, err := parsePauseCommand(c, action)
 		if err != nil {
 			return err
 		}
-		p := &pauseChange{progress: newProgress(c, id)}
-		p.cmd = group.Command{ID: rand.Text(), Action: action, Targets: targets}
-		if len(p.cmd.Targets) == 0 {
-			p.cmd.Targets = []group.Target{{Partition: group.AllPartitions}}
-		}
-		if c.IsSet("until") {
-			if p.cmd.Until, err = phrase.ParseFutureTime(c.String("until"), time.Now()); err != nil {
-				return exit.UsageError(fmt.Errorf("--until: %w", err))
-			}
-		}
-		if c.IsSet("release-timeout") {
-			if err := checkReleaseTimeout(c); err != nil {
-				return err
-			}
-			p.cmd.DeadlineMillis = int32(c.Duration("release-timeout").Milliseconds())
-		}
+
 		ctx, kafka, done, err := connectGroups(c)
 		if err != nil {
 			return err
 		}
 		defer done()
-		p.kafka = kafka
-		if pending, err := p.plan(ctx); err != nil {
+
+		p := &pauseChange{progress: newProgress(c, id), kafka: kafka, cmd: cmd}
+		hasEffect, err := p.plan(ctx)
+		if err != nil {
 			return err
-		} else if !pending || !c.Bool("execute") {
-			phrase.Fprintf(c.Stdout, "%s\n", subcommand.DryRunNotice(pending))
+		}
+		if !hasEffect || !c.Bool("execute") {
+			phrase.Fprintf(c.Stdout, "%s\n", subcommand.DryRunNotice(hasEffect))
 			return nil
 		}
 		return p.run(ctx)
 	}
 }
 
+// parsePauseCommand returns the pause or resume that the flags describe.
+func parsePauseCommand(c *subcommand.Invocation, action group.Action) (group.Command, error) {
+	targets, err := parseSelection(c)
+	if err != nil {
+		return group.Command{}, err
+	}
+	if len(targets) == 0 {
+		wholeGroup := group.Target{Partition: group.AllPartitions}
+		targets = selection{wholeGroup}
+	}
+	cmd := group.Command{ID: rand.Text(), Action: action, Targets: targets}
+
+	if c.IsSet("until") {
+		cmd.Until, err = phrase.ParseFutureTime(c.String("until"), time.Now())
+		if err != nil {
+			return group.Command{}, exit.UsageError(fmt.Errorf("--until: %w", err))
+		}
+	}
+
+	// No default is sent, because a deadline also lets the command remove members that are only slow.
+	if c.IsSet("release-timeout") {
+		if err := checkReleaseTimeout(c); err != nil {
+			return group.Command{}, err
+		}
+		cmd.DeadlineMillis = int32(c.Duration("release-timeout").Milliseconds())
+	}
+	return cmd, nil
+}
+
 // plan validates the command and prints its effect. It reports whether there is one.
 func (p *pauseChange) plan(ctx context.Context) (bool, error) {
-	action, out := string(p.cmd.Action), p.invocation.Stdout
+	action := string(p.cmd.Action)
 	if err := p.kafka.checkControl(ctx, p.group, "'groups "+action+"'"); err != nil {
 		return false, err
 	}
+
 	d, err := p.kafka.validate(ctx, p.group, &p.cmd)
 	if errors.Is(err, kerr.GroupIDNotFound) {
-		if known, _, _ := p.kafka.FindGroups(ctx, p.group); known[p.group].Group == "" {
+		known, _, _ := p.kafka.FindGroups(ctx, p.group)
+		if isUnlisted := known[p.group].Group == ""; isUnlisted {
 			err = fmt.Errorf("%w%s", err, phrase.DidYouMean(p.group, known.Groups()))
 		}
 	}
@@ -115,6 +135,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		return p.planResume(ctx, d)
 	}
 
+	out := p.invocation.Stdout
 	phrase.Fprintf(out, "Pausing %s %s.\n", p.describe(p.cmd.Targets), p.until())
 	if d.Protocol == quirks.StreamsAssignor {
 		phrase.Fprintf(p.invocation.Stderr, "warning: %s is a Kafka Streams group: its members stop at their next heartbeat, "+
@@ -127,18 +148,20 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// checkTargets returns an error if a topic or partition does not exist, unless it was deleted while paused.
+// checkTargets returns an error if a topic or partition does not exist, and warns of a pause that affects no member.
 func (p *pauseChange) checkTargets(ctx context.Context, d *group.Description) error {
 	for _, t := range p.cmd.Targets {
-		isRule := func(r group.Pause) bool { return r.Topic == t.Topic && covers(t, r.Topic, r.Partition) }
-		if t.Topic == "" || p.cmd.Action == group.ResumeAction && slices.ContainsFunc(d.Control.Pauses, isRule) {
+		if isWholeGroup := t.Topic == ""; isWholeGroup {
 			continue
 		}
-		topics, err := p.kafka.DescribeTopics(ctx, []string{t.Topic})
-		if err == nil {
-			err = p.kafka.checkTarget(ctx, t, topics[t.Topic])
+
+		// It must be possible to end the pause of a topic that has since been deleted.
+		namesTarget := func(rule group.Pause) bool { return covers(t, rule.Topic, rule.Partition) }
+		if p.cmd.Action == group.ResumeAction && slices.ContainsFunc(d.Control.Pauses, namesTarget) {
+			continue
 		}
-		if err != nil {
+
+		if _, err := p.kafka.describeSelected(ctx, selection{t}); err != nil {
 			return err
 		}
 		if p.cmd.Action == group.PauseAction && len(d.Members) > 0 && !hasSubscriber(d, t.Topic) {
@@ -148,79 +171,99 @@ func (p *pauseChange) checkTargets(ctx context.Context, d *group.Description) er
 	return nil
 }
 
-// planResume drops the targets that are not paused, and finds the partitions for which to wait.
-func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (bool, error) {
-	pauses := d.Control.Pauses
-
-	// An earlier resume may still be waiting for a member that this one can remove.
+// planResume is the rest of plan for a resume.
+func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (hasEffect bool, err error) {
+	// An earlier resume may still be waiting for a member that this one can remove. It then has an effect even though
+	// nothing is paused.
 	endsWait := d.Control.Reassign && p.cmd.Removal() != nil
-	p.cmd.Targets = slices.DeleteFunc(p.cmd.Targets, func(t group.Target) bool {
-		within := func(r group.Pause) bool { return !r.Resumed && covers(t, r.Topic, r.Partition) }
-		paused := pauses.Has(group.Partition{Topic: t.Topic, Index: t.Partition}) || slices.ContainsFunc(pauses, within)
-		if paused || endsWait {
-			return false
-		}
-		phrase.Fprintf(p.invocation.Stdout, "Not paused: %s.\n", p.describe([]group.Target{t}))
-		return true
-	})
+	if !endsWait {
+		p.dropUnpausedTargets(d.Control.Pauses)
+	}
 	if len(p.cmd.Targets) == 0 {
 		return false, nil
 	}
+
 	phrase.Fprintf(p.invocation.Stdout, "Resuming %s.\n", p.describe(p.cmd.Targets))
 	if len(d.Members) > 0 {
 		printImpact(p.invocation.Stdout, d, nil)
 		p.printRemoval(d)
 	}
 
+	p.resumed, err = p.partitionsToReassign(ctx, d)
+	return true, err
+}
+
+// dropUnpausedTargets removes from the command each target of which no part is paused, with a notice.
+func (p *pauseChange) dropUnpausedTargets(pauses group.Pauses) {
+	var kept []group.Target
+	for _, t := range p.cmd.Targets {
+		pausesPart := func(rule group.Pause) bool { return !rule.Resumed && covers(t, rule.Topic, rule.Partition) }
+		if pauses.Has(partitionOf(t)) || slices.ContainsFunc(pauses, pausesPart) {
+			kept = append(kept, t)
+		} else {
+			phrase.Fprintf(p.invocation.Stdout, "Not paused: %s.\n", p.describe([]group.Target{t}))
+		}
+	}
+	p.cmd.Targets = kept
+}
+
+// partitionsToReassign returns the paused partitions that a resume covers, in the topics that have a subscriber.
+func (p *pauseChange) partitionsToReassign(ctx context.Context, d *group.Description) ([]group.Partition, error) {
 	var subscribed []string
 	for _, m := range d.Members {
 		subscribed = append(subscribed, m.Topics...)
 	}
-	topics, err := p.kafka.DescribeTopics(ctx, slices.Compact(slices.Sorted(slices.Values(subscribed))))
+	slices.Sort(subscribed)
+	topics, err := p.kafka.DescribeTopics(ctx, slices.Compact(subscribed))
+	if err != nil {
+		return nil, err
+	}
+
+	var partitions []group.Partition
 	for name, topic := range topics {
 		for index := range topic.Partitions {
-			if at := (group.Partition{Topic: name, Index: index}); pauses.Has(at) && p.covers(name, index) {
-				p.resumed = append(p.resumed, at)
+			partition := group.Partition{Topic: name, Index: index}
+			if d.Control.Pauses.Has(partition) && anyCovers(p.cmd.Targets, name, index) {
+				partitions = append(partitions, partition)
 			}
 		}
 	}
-	return true, err
+	return partitions, nil
 }
 
 // run executes the command and waits until the members have followed.
 func (p *pauseChange) run(ctx context.Context) error {
-	action, name := p.cmd.Action, phrase.Group(p.group)
+	action := p.cmd.Action
 	hintAt := time.Now().Add(removalHintAfter)
 	deadline := time.Now().Add(controlWait(p.invocation))
-	d, err := p.kafka.execute(ctx, deadline, p.group, &p.cmd)
+	state, err := p.kafka.execute(ctx, deadline, p.group, &p.cmd)
 	if err != nil {
-		return fmt.Errorf("cannot %s group %s: %w", action, name, err)
+		return fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
 	}
+
+	// The command is now in force, however the wait ends.
 	defer p.printUndo()
-	d = p.awaitCopy(ctx, d)
+	state = p.awaitCopy(ctx, state)
+	p.warnAboutCopy(state.PauseCopy)
+
 	for {
 		switch {
-		case p.isReplaced(d):
+		case p.isReplaced(state):
 			return fmt.Errorf("group %s: --until or a newer command has ended the %s before the members followed it",
-				name, action)
-		case p.hasTakenEffect(d):
-			p.printResult(d)
+				phrase.Group(p.group), action)
+		case p.hasTakenEffect(state):
+			p.printResult(state)
 			return nil
 		case time.Now().After(deadline):
-			p.announce("hint", p.removalHint(d))
-			why := "the rebalance has not finished"
-			if waiting := blockers(d); len(waiting) > 0 {
-				why = "the group still waits for " + memberNames(waiting) + "; restart any that is blocked"
-			}
-			return fmt.Errorf("group %s: the %s is stored and stays in force, but after --wait %v %s "+
-				"(see 'offset-sidecar groups explain %s')",
-				name, action, controlWait(p.invocation), why, phrase.GroupArgs(p.group))
+			p.announce("hint", p.removalHint(state))
+			return p.timeoutError(state)
 		}
 
-		p.announceBlockers(d)
+		p.announceBlockers(state)
 		if time.Now().After(hintAt) {
-			p.announce("hint", p.removalHint(d))
+			p.announce("hint", p.removalHint(state))
 		}
+
 		if !nextPoll(ctx) {
 			return fmt.Errorf("interrupted, which does not cancel the %s", action)
 		}
@@ -228,127 +271,65 @@ func (p *pauseChange) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if next == nil {
+			continue
+		}
 
-		// The other members may be asked to rejoin only now.
-		if next != nil && p.printDeparted(d, next) {
+		if departed := departedBlockers(state, next); len(departed) > 0 {
+			p.announce("departed", "no longer in the group: "+memberNames(departed)+"; restart any that hangs")
+
+			// The other members may be asked to rejoin only now, so it is too early to suggest removing them.
 			hintAt = time.Now().Add(removalHintAfter)
 		}
-		d = cmp.Or(next, d)
+		state = next
 	}
 }
 
-// awaitCopy waits until the upstream cluster has the group's pauses, or prints a warning. It returns the latest state.
-func (p *pauseChange) awaitCopy(ctx context.Context, d *group.Description) *group.Description {
+// awaitCopy waits briefly until the upstream cluster has the group's pauses, where they survive the loss of the
+// sidecars' disks. It returns the latest state.
+func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *group.Description {
 	ctx, cancel := context.WithTimeout(ctx, min(copyWait, controlWait(p.invocation)))
 	defer cancel()
-	for d.PauseCopy != nil && d.PauseCopy.Pending && nextPoll(ctx) {
-		next, _ := p.poll(ctx, p.kafka) // the caller's next poll reports a lasting error
-		d = cmp.Or(next, d)
+
+	for state.PauseCopy != nil && state.PauseCopy.Pending {
+		if !nextPoll(ctx) {
+			break
+		}
+
+		// The caller's next poll reports a lasting error.
+		if next, _ := p.poll(ctx, p.kafka); next != nil {
+			state = next
+		}
 	}
-	problem := cmp.Or(d.PauseCopy, &group.PauseCopy{Problem: "the active sidecar runs an older version"}).Problem
-	if problem != "" {
-		phrase.Fprintf(p.invocation.Stderr, "warning: the %s is stored only in the sidecars, and is lost if they all lose "+
-			"their disks: %s\n", p.cmd.Action, problem)
-	}
-	if d.PauseCopy != nil && d.PauseCopy.Leftover {
-		phrase.Fprintf(p.invocation.Stderr, "warning: the sidecars lack the Delete ACL on the group, so it keeps an empty "+
-			"offset in %[1]s, which some tools count as lag. To remove it, run: kafka-consumer-groups.sh "+
-			"--bootstrap-server BROKER --delete-offsets --group %[2]s --topic %[1]s:0\n",
-			group.OffsetsTopic, phrase.ShellQuote(p.group))
-	}
-	return d
+	return state
 }
 
 // isReplaced reports whether a target is no longer in the state that the command has put it in.
 func (p *pauseChange) isReplaced(d *group.Description) bool {
-	return slices.ContainsFunc(p.resumed, d.Control.Pauses.Has) ||
-		slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool {
-			return d.Control.Pauses.Has(group.Partition{Topic: t.Topic, Index: t.Partition}) !=
-				(p.cmd.Action == group.PauseAction)
-		})
+	shouldBePaused := p.cmd.Action == group.PauseAction
+	for _, t := range p.cmd.Targets {
+		if d.Control.Pauses.Has(partitionOf(t)) != shouldBePaused {
+			return true
+		}
+	}
+
+	// A newer pause may cover only a part of a resumed topic or group.
+	return slices.ContainsFunc(p.resumed, d.Control.Pauses.Has)
 }
 
+// hasTakenEffect reports whether the members have revoked the paused partitions, or have got the resumed ones back.
 func (p *pauseChange) hasTakenEffect(d *group.Description) bool {
-	if p.cmd.Action == group.PauseAction {
-		return !d.Control.Reassign && len(d.Control.Holding) == 0
-	}
-	return !d.Control.Reassign && !slices.ContainsFunc(p.resumed, func(at group.Partition) bool {
-		return hasSubscriber(d, at.Topic) && ownerOf(d, at) == nil
-	})
-}
-
-func (p *pauseChange) printResult(d *group.Description) {
-	switch what := p.describe(p.cmd.Targets); {
-	case p.cmd.Action == group.PauseAction:
-		phrase.Fprintf(p.invocation.Stdout, "Paused %s. Its lag will grow, which can trigger an autoscaler.\n", what)
-	case len(d.Members) == 0:
-		phrase.Fprintf(p.invocation.Stdout, "Resumed %s. The group has no members at present.\n", what)
-	case len(p.resumed) == 0:
-		phrase.Fprintf(p.invocation.Stdout, "Resumed %s.\n", what)
-	default:
-		phrase.Fprintf(p.invocation.Stdout, "Resumed %s. The members have their partitions again.\n", what)
-	}
-	if len(p.stalled) > 0 {
-		phrase.Fprintf(p.invocation.Stdout, "A %s does not unblock a consumer that hangs: check %s, and restart any that does.\n",
-			p.cmd.Action, memberNames(p.stalled))
-	}
-}
-
-// printUndo prints the commands that bring back the earlier pauses.
-func (p *pauseChange) printUndo() {
-	var commands []string
-	add := func(action group.Action, flags string) {
-		commands = append(commands,
-			fmt.Sprintf("offset-sidecar groups %s%s%s %s",
-				action, flags, remote.ExecuteFlags(p.invocation), phrase.GroupArgs(p.group)))
+	// Until the group has been reassigned, its assignments are those from before the command.
+	if d.Control.Reassign {
+		return false
 	}
 	if p.cmd.Action == group.PauseAction {
-		add(group.ResumeAction, topicArgs(p.cmd.Targets...))
+		return len(d.Control.Holding) == 0
 	}
-	overlaps := func(r group.Pause) bool {
-		return p.covers(r.Topic, r.Partition) || slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool {
-			return covers(group.Target{Topic: r.Topic, Partition: r.Partition}, t.Topic, t.Partition)
-		})
-	}
-	if first := slices.IndexFunc(p.before, overlaps); first >= 0 {
-		for _, r := range p.before[first:] { // later rules override earlier ones
-			switch flags := topicArgs(group.Target{Topic: r.Topic, Partition: r.Partition}); {
-			case r.Resumed:
-				add(group.ResumeAction, flags)
-			case r.Until.IsZero():
-				add(group.PauseAction, flags)
-			default:
-				add(group.PauseAction, flags+" --until "+r.Until.Format(time.RFC3339))
-			}
-		}
-	}
-	phrase.Fprintf(p.invocation.Stdout, "To undo: %s\n", strings.Join(commands, " && "))
-}
 
-func (p *pauseChange) until() string {
-	if p.cmd.Until.IsZero() {
-		return "until 'offset-sidecar groups resume'"
+	// A partition whose subscribers have all left will not get an owner.
+	awaitsOwner := func(partition group.Partition) bool {
+		return hasSubscriber(d, partition.Topic) && ownerOf(d, partition) == nil
 	}
-	return fmt.Sprintf("until %s (in %v)", p.cmd.Until.Format(time.RFC3339), time.Until(p.cmd.Until).Round(time.Second))
-}
-
-// describe names targets for a message.
-func (p *pauseChange) describe(targets []group.Target) string {
-	var names []string
-	for _, t := range targets {
-		switch {
-		case t.Topic == "":
-			return "group " + phrase.Group(p.group)
-		case t.Partition == group.AllPartitions:
-			names = append(names, "topic "+t.Topic)
-		default:
-			names = append(names, phrase.Partition(t.Topic, t.Partition))
-		}
-	}
-	return phrase.ShortList(names, " and ") + " in group " + phrase.Group(p.group)
-}
-
-// covers reports whether one of the command's targets includes a partition.
-func (p *pauseChange) covers(topic string, partition int32) bool {
-	return slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool { return covers(t, topic, partition) })
+	return !slices.ContainsFunc(p.resumed, awaitsOwner)
 }

@@ -74,18 +74,13 @@ func (p *pauseChange) removalHint(d *group.Description) string {
 		"or longer than your slowest batch", group.DefaultSeekDeadline)
 }
 
-// printDeparted prints the members that the command was waiting for, and that are no longer in the group. It
-// reports whether there are any.
-func (p *pauseChange) printDeparted(before, after *group.Description) bool {
-	var departed []group.MemberName
+// departedBlockers returns the members that a command was waiting for, and that are no longer in the group.
+func departedBlockers(before, after *group.Description) (departed []group.MemberName) {
 	for _, awaited := range blockers(before) {
 		isSame := func(m group.MemberDescription) bool { return m.ID == awaited.ID }
 		if !slices.ContainsFunc(after.Members, isSame) {
 			departed = append(departed, awaited)
 		}
 	}
-	if len(departed) > 0 {
-		p.announce("departed", "no longer in the group: "+memberNames(departed)+"; restart any that hangs")
-	}
-	return len(departed) > 0
+	return departed
 }
