@@ -78,7 +78,9 @@ func (l *listing) fetchReaders(c *subcommand.Invocation) (remote.Response, error
 	if viewErr != nil && !errors.As(viewErr, new(noViewError)) {
 		return resp, viewErr
 	}
-	if err := k.checkTopicsExist(ctx, l.topics); err != nil {
+
+	// A topic that is mistyped or hidden from the login would seem to have no readers.
+	if _, err := k.describeSelected(ctx, l.topics); err != nil {
 		return resp, err
 	}
 	readers, err := l.fromBroker(ctx, c, k)
@@ -105,20 +107,6 @@ func (l *listing) fetchReaders(c *subcommand.Invocation) (remote.Response, error
 	all.Groups = readers.Groups
 	all.More = 0
 	return remote.ResponseOf(k.Label, all)
-}
-
-// checkTopicsExist rejects a topic that is mistyped or hidden from the login, which would seem to have no readers.
-func (k *kafkaClient) checkTopicsExist(ctx context.Context, targets selection) error {
-	topics, err := k.DescribeTopics(ctx, targets.topics())
-	if err != nil {
-		return err
-	}
-	for _, target := range targets {
-		if err := k.checkTarget(ctx, target, topics[target.Topic]); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // fromBroker builds the list from ordinary Kafka requests.

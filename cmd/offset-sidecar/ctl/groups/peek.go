@@ -18,7 +18,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-const peekConcurrency = 8 // partitions
+// peekConcurrency is how many partitions are read at once.
+const peekConcurrency = 8
 
 func peekCommand(p *subcommand.Program) *cli.Command {
 	cmd := p.NewCommand("peek GROUP", "show a group's next records, without joining it or committing", groupsPeek,
@@ -49,15 +50,21 @@ type peekResult struct {
 	Omitted    []string           `json:"omitted,omitempty"` // other partitions with lag, as values of --topic
 }
 
+// peekedPartition is one partition of a peekResult.
 type peekedPartition struct {
 	peek.Page
-	Committed int64             `json:"committed"` // -1 if there is no offset
-	Status    string            `json:"status,omitempty"`
-	Error     string            `json:"error,omitempty"`
-	Full      []peek.FullRecord `json:"records"` // replaces Page.Records
+	// Committed is noOffset if the group has none.
+	Committed int64 `json:"committed"`
+	// Status is empty unless the partition is paused or not advancing.
+	Status string `json:"status,omitempty"`
+	Error  string `json:"error,omitempty"`
+	// Full replaces Page.Records in JSON.
+	Full []peek.FullRecord `json:"records"`
 
-	wanted       int64 // the offset to start at
-	nothingUntil int64 // see group.OffsetDescription
+	// wanted is the offset to start at. The page starts later if that record has been deleted.
+	wanted int64
+	// nothingUntil is the offset up to which the sidecars have found no record to read, or 0.
+	nothingUntil int64
 	stuckFor     time.Duration
 }
 
@@ -68,6 +75,7 @@ func parsePeekFlags(c *subcommand.Invocation, targets selection) (seekTarget, er
 	text := cmp.Or(c.String("offset"), "+0")
 	offset, err := strconv.ParseInt(text, 10, 63)
 	namesRecord := len(targets) == 1 && targets[0].Partition >= 0 && c.IsSet("offset") && !c.IsSet("count")
+
 	switch {
 	case err != nil:
 		err = c.UsageError("--offset must be an offset, +N or -N")
@@ -90,61 +98,102 @@ func groupsPeek(c *subcommand.Invocation) error {
 	if err = cmp.Or(topicErr, argErr, outputErr, err); err != nil {
 		return err
 	}
+
 	ctx, kafka, done, err := connectGroups(c)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	result, err := kafka.selectPartitions(ctx, c, id, targets)
 	if err != nil {
 		return err
 	}
 	for _, p := range result.Partitions {
-		if p.wanted = from.offset; from.kind == byDistance {
-			p.wanted = max(0, max(0, p.Committed)+from.offset)
-		}
+		p.startAt(from)
 	}
+
 	if c.IsSet("value-file") {
-		kafka.readPartitions(ctx, result.Partitions, 1, true)
+		kafka.readPartitions(ctx, result.Partitions, peek.Query{Count: 1, KeepRaw: true})
 		return writeValueFile(c, result.Partitions[0])
 	}
-	kafka.readPartitions(ctx, result.Partitions, c.Int("count"), output == "json")
-	var skips skipped
-	succeeded := false
-	for _, p := range result.Partitions {
-		if p.Error != "" {
-			skips.addPartition(position{Group: id, Topic: p.Topic, Partition: p.Partition}, "%s", p.Error)
-		}
-		succeeded = succeeded || p.Error == "" || len(p.Records) > 0
-		if p.Full = []peek.FullRecord{}; output == "json" {
-			for _, r := range p.Records {
-				p.Full = append(p.Full, r.Full())
-			}
-		}
+
+	isJSON := output == "json"
+	kafka.readPartitions(ctx, result.Partitions, peek.Query{Count: c.Int("count"), KeepRaw: isJSON})
+	if isJSON {
+		result.addFullRecords()
 	}
-	return cmp.Or(c.Show(output, result, func(io.Writer) error { return result.print(c) }), skips.err(succeeded))
+	if err := c.Show(output, result, func(io.Writer) error { return result.print(c) }); err != nil {
+		return err
+	}
+	return result.err()
 }
 
-// readPartitions sets each partition's Page and Error.
-func (k *kafkaClient) readPartitions(ctx context.Context, all []*peekedPartition, count int, keepRaw bool) {
-	for some := range slices.Chunk(all, peekConcurrency) {
+// startAt applies --offset. Without a committed offset, a distance counts from offset 0.
+func (p *peekedPartition) startAt(target seekTarget) {
+	if target.kind != byDistance {
+		p.wanted = target.offset
+		return
+	}
+	base := max(0, p.Committed)
+	p.wanted = max(0, base+target.offset)
+}
+
+// isUnreadable reports whether reading has failed before the first record.
+func (p *peekedPartition) isUnreadable() bool { return p.Error != "" && len(p.Records) == 0 }
+
+// addFullRecords prepares the records for JSON, in which a partition without any has an empty list instead of null.
+func (r *peekResult) addFullRecords() {
+	for _, p := range r.Partitions {
+		p.Full = []peek.FullRecord{}
+		for _, record := range p.Records {
+			p.Full = append(p.Full, record.Full())
+		}
+	}
+}
+
+// err returns an error that lists the partitions which could not be read in full, or nil.
+func (r *peekResult) err() error {
+	var skips skipped
+	succeeded := false
+	for _, p := range r.Partitions {
+		if p.Error != "" {
+			skips.addPartition(position{Group: r.Group, Topic: p.Topic, Partition: p.Partition}, "%s", p.Error)
+		}
+		if !p.isUnreadable() {
+			succeeded = true
+		}
+	}
+	return skips.err(succeeded)
+}
+
+// readPartitions runs a query from each partition's wanted offset.
+func (k *kafkaClient) readPartitions(ctx context.Context, all []*peekedPartition, query peek.Query) {
+	for batch := range slices.Chunk(all, peekConcurrency) {
 		ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
 		var reading sync.WaitGroup
-		for _, p := range some {
-			reading.Go(func() {
-				page, err := peek.Read(ctx, k.Raw, peek.Query{
-					Topic: p.Topic, Partition: p.Partition, Offset: p.wanted, Count: count, KeepRaw: keepRaw,
-				})
-				if p.Page = *page; err != nil {
-					p.Error = err.Error()
-				}
-			})
+		for _, p := range batch {
+			reading.Go(func() { p.read(ctx, k, query) })
 		}
 		reading.Wait()
 		cancel()
 	}
 }
 
+// read sets Page and Error. After an error, the page has the records that were read until then.
+func (p *peekedPartition) read(ctx context.Context, k *kafkaClient, query peek.Query) {
+	query.Topic = p.Topic
+	query.Partition = p.Partition
+	query.Offset = p.wanted
+
+	page, err := peek.Read(ctx, k.Raw, query)
+	p.Page = *page
+	if err != nil {
+		p.Error = err.Error()
+	}
+}
+
+// writeValueFile implements --value-file. It refuses the later record that a read returns if the wanted one is gone.
 func writeValueFile(c *subcommand.Invocation, p *peekedPartition) error {
 	where := fmt.Sprintf("offset %d of %s", p.wanted, phrase.Partition(p.Topic, p.Partition))
 	switch {
@@ -155,72 +204,12 @@ func writeValueFile(c *subcommand.Invocation, p *peekedPartition) error {
 	case p.Records[0].Raw.Value == nil:
 		return errors.New("the record at " + where + " has a null value")
 	}
-	value, path := p.Records[0].Raw.Value, c.String("value-file")
+
+	value := p.Records[0].Raw.Value
+	path := c.String("value-file")
 	if err := writeOutputFile(path, value); err != nil {
 		return fmt.Errorf("--value-file: %w", err)
 	}
 	phrase.Fprintf(c.Stderr, "Wrote the value at %s to %s (%s).\n", where, path, phrase.Quantity(len(value), "byte"))
 	return nil
-}
-
-// peekHint returns the command that shows count records from an offset.
-func peekHint(c *subcommand.Invocation, id, topic string, offset, count int64) string {
-	return fmt.Sprintf("offset-sidecar groups peek --topic %s --offset %d --count %d%s %s",
-		topic, offset, count, remote.RepeatAddress(c), phrase.GroupArgs(id))
-}
-
-// maxHintCount is the largest --count in a hint, and Java's default max.poll.records.
-const maxHintCount = 500
-
-func (r *peekResult) print(c *subcommand.Invocation) error {
-	out, example := c.Stdout, ""
-	if len(r.Partitions) == 0 {
-		phrase.Fprintf(out, "Group %s has no lag.\n", phrase.Group(r.Group))
-		example = "TOPIC"
-	}
-	for _, p := range r.Partitions {
-		if p.Error != "" && len(p.Records) == 0 {
-			continue
-		}
-		if err := p.print(out); err != nil {
-			return err
-		}
-		if more := p.End - p.Next; more > 0 {
-			phrase.Fprintf(out, "Up to %d more: %s\n",
-				more, peekHint(c, r.Group, p.topicFlag(), p.Next, min(more, maxHintCount)))
-		}
-		fmt.Fprintln(out)
-		if p.Committed > 0 && p.Committed == p.Offset && !c.IsSet("offset") {
-			example = cmp.Or(example, p.topicFlag())
-		}
-	}
-	if len(r.Omitted) > 0 {
-		phrase.Fprintf(out, "Also with lag, for --topic: %s.\n", phrase.ShortList(r.Omitted, " and "))
-	}
-	if example != "" {
-		phrase.Fprintf(out, "With automatic or batch commits, a bad record can be far after the committed offset, "+
-			"or just before it:\n  %s\n", peekHint(c, r.Group, example, -peek.DefaultCount, peek.DefaultCount))
-	}
-	return nil
-}
-
-func (p *peekedPartition) print(out io.Writer) error {
-	name, committed := phrase.Partition(p.Topic, p.Partition), "no committed offset"
-	if stuckFor := p.stuckFor.Round(time.Second); stuckFor > 0 && p.Status != "paused" {
-		name += fmt.Sprintf(" (%s for %v)", p.Status, stuckFor)
-	} else if p.Status != "" {
-		name += " (" + p.Status + ")"
-	}
-	if p.Committed >= 0 {
-		committed = fmt.Sprint("committed offset ", p.Committed)
-	}
-	phrase.Fprintf(out, "%s: %s, log end %d\n", name, committed, p.End)
-	if p.Offset > p.wanted {
-		phrase.Fprintf(out, "The log starts at offset %d; earlier records were deleted.\n", p.Offset)
-	}
-	if len(p.Records) == 0 {
-		_, err := phrase.Fprintf(out, "No records at or after offset %d.\n", p.Offset)
-		return err
-	}
-	return peek.WriteTable(out, p.Records)
 }

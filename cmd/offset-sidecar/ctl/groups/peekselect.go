@@ -3,7 +3,6 @@ package groups
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,12 +12,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-const maxPeekPartitions = 10 // without --topic
+// maxPeekPartitions is how many partitions are shown without --topic.
+const maxPeekPartitions = 10
 
 // selectPartitions returns the partitions that 'groups peek' reads, without their records.
 func (k *kafkaClient) selectPartitions(
@@ -28,13 +28,17 @@ func (k *kafkaClient) selectPartitions(
 	if err != nil {
 		return nil, err
 	}
+
+	// The group may not exist. With --topic, there are records to show all the same.
 	if len(committed.Sorted()) == 0 {
-		if _, err := k.findGroup(ctx, id); err != nil && len(targets) == 0 {
-			return nil, err
-		} else if err != nil {
+		if _, err := k.findGroup(ctx, id); err != nil {
+			if len(targets) == 0 {
+				return nil, err
+			}
 			phrase.Fprintf(c.Stderr, "warning: %v\n", err)
 		}
 	}
+
 	r := k.optionalReport(ctx, c, id)
 	names := topicsToPeek(targets, committed, r)
 	if len(names) == 0 {
@@ -44,11 +48,10 @@ func (k *kafkaClient) selectPartitions(
 	if err != nil {
 		return nil, err
 	}
-	for _, t := range targets {
-		if err := k.checkTarget(ctx, t, topics[t.Topic]); err != nil {
-			return nil, err
-		}
+	if err := k.checkExist(ctx, targets, topics); err != nil {
+		return nil, err
 	}
+
 	result := &peekResult{Group: id, Partitions: []*peekedPartition{}}
 	for _, name := range names {
 		if err := topics[name].Err; err != nil {
@@ -58,30 +61,19 @@ func (k *kafkaClient) selectPartitions(
 			if !targets.covers(name, index) {
 				continue
 			}
-			p := &peekedPartition{Committed: -1}
-			if o, exists := committed.Lookup(name, index); exists {
-				p.Committed = o.At
+			p := &peekedPartition{
+				Page:      peek.Page{Topic: name, Partition: index},
+				Committed: offsetIn(committed, name, index),
 			}
-			p.Topic, p.Partition = name, index
 			p.assess(r)
 			result.Partitions = append(result.Partitions, p)
 		}
 	}
+
 	if len(targets) == 0 && !c.Bool("all-topics") {
 		err = k.keepSuspects(ctx, result)
 	}
 	return result, err
-}
-
-// checkTarget returns an error if the topic or partition of a --topic does not exist, or could not be described.
-func (k *kafkaClient) checkTarget(ctx context.Context, t group.Target, topic kadm.TopicDetail) error {
-	switch {
-	case topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
-		return k.WrapErr("describing topic "+t.Topic, topic.Err)
-	case topic.Err != nil || int(t.Partition) >= len(topic.Partitions):
-		return k.notFoundError(ctx, t.Topic, t.Partition, topic)
-	}
-	return nil
 }
 
 // topicsToPeek returns the topics of the targets, or else those of the group.
@@ -97,14 +89,15 @@ func topicsToPeek(targets selection, committed kadm.OffsetResponses, r *report.R
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-// assess sets Status if the partition is paused or not advancing, and stuckFor if it is known for how long.
+// assess copies from the sidecars' report whether the partition is paused or not advancing, and for how long. What the
+// report says about one offset is ignored if the group has moved on from it.
 func (p *peekedPartition) assess(r *report.Report) {
-	if i := slices.IndexFunc(r.Stuck, func(s lag.Stuck) bool {
-		return s.Topic == p.Topic && s.Partition == p.Partition && s.Offset == p.Committed &&
-			(s.Cause != lag.LastRecord || s.LostOwners > 0)
-	}); i >= 0 {
-		p.Status, p.stuckFor = "waiting", r.Now.Sub(r.Stuck[i].Since) // perhaps only for the next automatic commit
+	// The partition may only be waiting for the next automatic commit, so a more definite status replaces this one.
+	if i := slices.IndexFunc(r.Stuck, p.isStuckAt); i >= 0 {
+		p.Status = "waiting"
+		p.stuckFor = r.Now.Sub(r.Stuck[i].Since)
 	}
+
 	for _, o := range r.Offsets {
 		if o.Topic != p.Topic || o.Partition != p.Partition {
 			continue
@@ -116,48 +109,83 @@ func (p *peekedPartition) assess(r *report.Report) {
 			p.Status = o.Status
 		}
 	}
+
 	if r.Control != nil && r.Control.Pauses.Has(group.Partition{Topic: p.Topic, Index: p.Partition}) {
 		p.Status = "paused"
 	}
 }
 
-// keepSuspects keeps the partitions that have a Status, or else those with lag. Those stuck longest come first.
+// isStuckAt reports whether an entry of a report shows the partition to be stuck at its committed offset.
+func (p *peekedPartition) isStuckAt(stuck lag.Stuck) bool {
+	isSameOffset := stuck.Topic == p.Topic && stuck.Partition == p.Partition && stuck.Offset == p.Committed
+
+	// Some consumers commit the last record that they have processed. It is suspect only if members were lost on it.
+	mayBeCaughtUp := stuck.Cause == lag.LastRecord && stuck.LostOwners == 0
+	return isSameOffset && !mayBeCaughtUp
+}
+
+// keepSuspects keeps the lagging partitions that have a Status, or else all that lag. Those stuck longest come first.
 func (k *kafkaClient) keepSuspects(ctx context.Context, result *peekResult) error {
-	all, topics := result.Partitions, []string(nil)
-	if len(all) == 0 {
+	if len(result.Partitions) == 0 {
 		return fmt.Errorf("none of the topics of group %s can be read", phrase.Group(result.Group))
 	}
-	for _, p := range all {
-		topics = append(topics, p.Topic)
-	}
-	topics = slices.Compact(topics)
-	startOf, err := k.ListOffsets(ctx, remote.LogStart, topics...)
+	slices.SortStableFunc(result.Partitions, func(a, b *peekedPartition) int {
+		return cmp.Compare(b.stuckFor, a.stuckFor)
+	})
+	lagging, caughtUp, err := k.splitByLag(ctx, result.Partitions)
 	if err != nil {
 		return err
 	}
-	endOf, err := k.ListOffsets(ctx, remote.LogEnd, topics...)
-	if err != nil {
-		return err
-	}
-	slices.SortStableFunc(all, func(a, b *peekedPartition) int { return cmp.Compare(b.stuckFor, a.stuckFor) })
-	hasLag := func(p *peekedPartition) bool {
-		end, err := endOf(p.Topic, p.Partition)
-		start, _ := startOf(p.Topic, p.Partition)
-		invalid := err != nil || p.Committed > end // reading it reports the error
-		return invalid || lag.Unread(p.Committed, max(start, p.nothingUntil), end) > 0
-	}
-	// A paused partition is shown even if it has no lag, but never instead of one that does.
-	all = slices.Concat(slices.DeleteFunc(slices.Clone(all), func(p *peekedPartition) bool { return !hasLag(p) }),
-		slices.DeleteFunc(slices.Clone(all), hasLag))
-	hasSuspects := slices.ContainsFunc(all, func(p *peekedPartition) bool { return p.Status != "" && hasLag(p) })
-	result.Partitions = []*peekedPartition{}
-	for _, p := range all {
-		selected := hasLag(p) && (p.Status != "" || !hasSuspects) || p.Status == "paused"
-		if selected && len(result.Partitions) < maxPeekPartitions {
-			result.Partitions = append(result.Partitions, p)
-		} else if hasLag(p) {
+
+	kept := []*peekedPartition{}
+	noneHasStatus := !slices.ContainsFunc(lagging, func(p *peekedPartition) bool { return p.Status != "" })
+	for _, p := range lagging {
+		isSuspect := p.Status != "" || noneHasStatus
+		if isSuspect && len(kept) < maxPeekPartitions {
+			kept = append(kept, p)
+		} else {
 			result.Omitted = append(result.Omitted, p.topicFlag())
 		}
 	}
+
+	// A paused partition is shown even if it has no lag, but never instead of one that does.
+	for _, p := range caughtUp {
+		if p.Status == "paused" && len(kept) < maxPeekPartitions {
+			kept = append(kept, p)
+		}
+	}
+	result.Partitions = kept
 	return nil
+}
+
+// splitByLag separates the partitions that may have records to read from the others, and keeps their order.
+func (k *kafkaClient) splitByLag(
+	ctx context.Context, all []*peekedPartition,
+) (lagging, caughtUp []*peekedPartition, err error) {
+	var partitions selection
+	for _, p := range all {
+		partitions.add(p.Topic, p.Partition)
+	}
+	startOf, err := k.ListOffsets(ctx, remote.LogStart, partitions.topics()...)
+	if err != nil {
+		return nil, nil, err
+	}
+	endOf, err := k.ListOffsets(ctx, remote.LogEnd, partitions.topics()...)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	for _, p := range all {
+		end, err := endOf(p.Topic, p.Partition)
+		start, _ := startOf(p.Topic, p.Partition)
+
+		// Such a partition counts as lagging, so that reading it reports the error.
+		isInvalid := err != nil || p.Committed > end
+		if isInvalid || lag.Unread(p.Committed, max(start, p.nothingUntil), end) > 0 {
+			lagging = append(lagging, p)
+		} else {
+			caughtUp = append(caughtUp, p)
+		}
+	}
+	return lagging, caughtUp, nil
 }

@@ -24,34 +24,20 @@ func (k *kafkaClient) previewSkipped(ctx context.Context, c *subcommand.Invocati
 	if !c.IsSet("to") || c.Bool("execute") {
 		return
 	}
-	forward := slices.DeleteFunc(slices.Clone(changes), func(c change) bool {
-		return c.oldOffset < 0 || c.Offset <= c.oldOffset
-	})
-	var shown []*peekedPartition
-	for _, f := range forward[:min(len(forward), previewPartitions)] {
-		page := peek.Page{Topic: f.Topic, Partition: f.Partition}
-		shown = append(shown, &peekedPartition{Page: page, wanted: f.oldOffset})
-	}
 	ctx, cancel := context.WithTimeout(ctx, previewTimeout)
 	defer cancel()
-	k.readPartitions(ctx, shown, previewRecords, false)
-	for i, p := range shown {
-		name, to := phrase.Partition(p.Topic, p.Partition), forward[i].Offset
-		switch records := slices.DeleteFunc(p.Records, func(r peek.Record) bool { return r.Offset >= to }); {
-		case len(records) > 0:
-			phrase.Fprintf(c.Stdout, "Records to skip in %s:\n", name)
-			_ = peek.WriteTable(c.Stdout, records)
-		case p.Error != "":
-			phrase.Fprintf(c.Stdout, "Cannot show the records to skip in %s: %s\n", name, p.Error)
-		default:
-			phrase.Fprintf(c.Stdout, "No records to skip in %s, only transaction markers or deleted offsets.\n", name)
-		}
-		if more := to - p.Next; more > 0 {
-			phrase.Fprintf(c.Stdout, "Up to %d more: %s\n",
-				more, peekHint(c, forward[i].Group, p.topicFlag(), p.Next, min(more, maxHintCount)))
-		}
-		fmt.Fprintln(c.Stdout)
+
+	forward := slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return !c.movesForward() })
+	var shown []*peekedPartition
+	for _, skip := range forward[:min(len(forward), previewPartitions)] {
+		page := peek.Page{Topic: skip.Topic, Partition: skip.Partition}
+		shown = append(shown, &peekedPartition{Page: page, wanted: skip.oldOffset})
 	}
+	k.readPartitions(ctx, shown, peek.Query{Count: previewRecords})
+	for i, p := range shown {
+		printFirstSkipped(c, forward[i], p)
+	}
+
 	if len(forward) == 1 && forward[0].Offset > forward[0].oldOffset+1 {
 		k.previewLast(ctx, c, forward[0])
 	}
@@ -60,13 +46,37 @@ func (k *kafkaClient) previewSkipped(ctx context.Context, c *subcommand.Invocati
 	}
 }
 
-// previewLast prints the last of several records that a change skips. An operator who skips a bad record expects it there.
-func (k *kafkaClient) previewLast(ctx context.Context, c *subcommand.Invocation, f change) {
-	page, _ := peek.Read(ctx, k.Raw, peek.Query{Topic: f.Topic, Partition: f.Partition, Offset: f.Offset - 1, Count: 1})
-	if len(page.Records) == 1 && page.Records[0].Offset < f.Offset {
-		fmt.Fprintln(c.Stdout, "The last record to skip:")
-		_ = peek.WriteTable(c.Stdout, page.Records)
-		fmt.Fprint(c.Stdout, "A consumer that fails on it has processed the earlier ones only if it handles "+
-			"one record at a time.\n\n")
+// printFirstSkipped prints those records of a page that a change skips.
+func printFirstSkipped(c *subcommand.Invocation, skip change, p *peekedPartition) {
+	name := phrase.Partition(p.Topic, p.Partition)
+	records := slices.DeleteFunc(p.Records, func(r peek.Record) bool { return r.Offset >= skip.Offset })
+	switch {
+	case len(records) > 0:
+		phrase.Fprintf(c.Stdout, "Records to skip in %s:\n", name)
+		_ = peek.WriteTable(c.Stdout, records)
+	case p.Error != "":
+		phrase.Fprintf(c.Stdout, "Cannot show the records to skip in %s: %s\n", name, p.Error)
+	default:
+		phrase.Fprintf(c.Stdout, "No records to skip in %s, only transaction markers or deleted offsets.\n", name)
 	}
+
+	p.printMoreHint(c, skip.Group, skip.Offset)
+	fmt.Fprintln(c.Stdout)
+}
+
+// previewLast prints the last of several records that a change skips. An operator who skips a bad record expects it
+// there.
+func (k *kafkaClient) previewLast(ctx context.Context, c *subcommand.Invocation, skip change) {
+	query := peek.Query{Topic: skip.Topic, Partition: skip.Partition, Offset: skip.Offset - 1, Count: 1}
+	page, _ := peek.Read(ctx, k.Raw, query)
+
+	// If that offset has no record, the read returns a later one, which is not skipped.
+	if len(page.Records) != 1 || page.Records[0].Offset >= skip.Offset {
+		return
+	}
+
+	fmt.Fprintln(c.Stdout, "The last record to skip:")
+	_ = peek.WriteTable(c.Stdout, page.Records)
+	fmt.Fprint(c.Stdout, "A consumer that fails on it has processed the earlier ones only if it handles "+
+		"one record at a time.\n\n")
 }

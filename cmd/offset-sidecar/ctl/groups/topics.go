@@ -35,17 +35,21 @@ func (k *kafkaClient) describeSelected(ctx context.Context, targets selection) (
 	if err != nil {
 		return nil, err
 	}
+	return topics, k.checkExist(ctx, targets, topics)
+}
 
+// checkExist returns an error if the topic or partition of a --topic does not exist, or could not be described.
+func (k *kafkaClient) checkExist(ctx context.Context, targets selection, topics kadm.TopicDetails) error {
 	for _, target := range targets {
 		topic := topics[target.Topic]
 		if describeFailed(topic) {
-			return nil, k.WrapErr("describing topic "+target.Topic, topic.Err)
+			return k.WrapErr("describing topic "+target.Topic, topic.Err)
 		}
 		if isMissingTopic(topic) || int(target.Partition) >= len(topic.Partitions) {
-			return nil, k.notFoundError(ctx, target.Topic, target.Partition, topic)
+			return k.notFoundError(ctx, target.Topic, target.Partition, topic)
 		}
 	}
-	return topics, nil
+	return nil
 }
 
 // notFoundError returns the error for a --topic whose topic or partition does not exist.
