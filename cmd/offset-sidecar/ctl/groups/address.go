@@ -7,7 +7,6 @@ import (
 	"net"
 	"slices"
 
-	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
@@ -43,13 +42,20 @@ func newClient(k *remote.Kafka, err error) (*kafkaClient, error) {
 // connectGroups connects to the cluster at --bootstrap or --admin. The first signal cancels ctx, and done frees both.
 func connectGroups(c *subcommand.Invocation) (ctx context.Context, k *kafkaClient, done func(), err error) {
 	ctx, stop := c.Interruptible()
-	if k, err = bootstrapGroups(ctx, c); err != nil {
+	k, err = bootstrapGroups(ctx, c)
+	if err != nil {
 		stop()
 		return nil, nil, nil, err
 	}
-	return ctx, k, func() { k.Close(); stop() }, nil
+
+	done = func() {
+		k.Close()
+		stop()
+	}
+	return ctx, k, done, nil
 }
 
+// bootstrapGroups connects to the cluster that the flags, the environment or --config name.
 func bootstrapGroups(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, error) {
 	config, err := c.LoadSettings("run")
 	if err != nil {
@@ -58,71 +64,114 @@ func bootstrapGroups(ctx context.Context, c *subcommand.Invocation) (*kafkaClien
 	if c.IsSet("admin") {
 		return bootstrapByAdmin(ctx, c)
 	}
-	k, err := newClient(remote.Bootstrap(ctx, c))
+	k, connectErr := newClient(remote.Bootstrap(ctx, c))
+
 	// The environment or --config may name only the admin port. The default client port then still comes first.
-	onlyAdmin := !c.IsSet("bootstrap") && config.Proxy.Listen == settings.DefaultOf("listen") &&
-		config.Admin.Admin != settings.DefaultOf("admin")
-	var sidecar status.Sidecar
-	switch {
-	case !onlyAdmin || admin.FetchJSON(config.Admin.Admin, "/status", &sidecar) != nil:
-	case err != nil:
+	namesClientPort := c.IsSet("bootstrap") || config.Proxy.Listen != settings.DefaultOf("listen")
+	namesAdminPort := config.Admin.Admin != settings.DefaultOf("admin")
+	if namesClientPort || !namesAdminPort {
+		return k, connectErr
+	}
+	sidecar := sidecarAt(config.Admin.Admin)
+	if sidecar == nil {
+		return k, connectErr
+	}
+	if connectErr != nil {
 		return bootstrapByAdmin(ctx, c)
-	case c.Command.Name == "undo": // it must act on the group that 'history' shows
-		if err = k.useAdmin(ctx, c, &sidecar, false); err != nil {
+	}
+
+	// 'groups history' reads that admin port, and an undo must act on the group that it has shown.
+	if c.Command.Name == "undo" {
+		if err := k.useAdmin(ctx, c, sidecar, sameSidecar); err != nil {
 			k.Close()
+			return nil, err
 		}
 	}
-	return k, err
+	return k, nil
 }
 
 // bootstrapByAdmin connects to the cluster of the sidecar at --admin: at --bootstrap, or else at its client port.
 func bootstrapByAdmin(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, error) {
+	// A peek changes nothing, so it may fall back to the default address.
+	mayFallBack := c.Command.Name == "peek"
+
 	var sidecar status.Sidecar
 	resp, err := remote.Get(c, "/status")
 	if err == nil {
 		err = resp.Decode(&sidecar)
 	}
-	if err != nil && c.Command.Name == "peek" { // it changes nothing, and its --admin is optional
+	if err != nil && mayFallBack {
 		phrase.Fprintf(c.Stderr, "warning: ignoring --admin: %v\n", err)
 		return newClient(remote.Bootstrap(ctx, c))
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
-	host, port, _ := net.SplitHostPort(sidecar.Listen)
-	if net.ParseIP(host).IsUnspecified() {
-		host = "127.0.0.1"
-	}
-	k, err := newClient(remote.BootstrapAt(ctx, c, cmp.Or(c.String("bootstrap"), net.JoinHostPort(host, port))))
-	if err != nil && !c.IsSet("bootstrap") && c.Command.Name == "peek" { // the port may be forwarded under another number
+
+	address := cmp.Or(c.String("bootstrap"), clientAddress(&sidecar))
+	k, err := newClient(remote.BootstrapAt(ctx, c, address))
+	if err != nil && mayFallBack && !c.IsSet("bootstrap") {
+		// The sidecar's client port may be forwarded under another number.
 		k, err = newClient(remote.Bootstrap(ctx, c))
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := k.useAdmin(ctx, c, &sidecar, c.IsSet("bootstrap")); err != nil {
+
+	required := sameSidecar
+	if c.IsSet("bootstrap") {
+		required = sameUpstream
+	}
+	if err := k.useAdmin(ctx, c, &sidecar, required); err != nil {
 		k.Close()
 		return nil, err
 	}
 	return k, nil
 }
 
-// useAdmin makes k read reports from the admin port, if that sidecar belongs to k's cluster. If the user has chosen both
-// addresses, a broker or an older sidecar only needs to have the same Kafka cluster.
-func (k *kafkaClient) useAdmin(ctx context.Context, c *subcommand.Invocation, sidecar *status.Sidecar, chosen bool) error {
-	s, err := k.identify(ctx, commandGroup(c))
+// clientAddress returns the address at which a sidecar on this host accepts Kafka clients.
+func clientAddress(sidecar *status.Sidecar) string {
+	host, port, _ := net.SplitHostPort(sidecar.Listen)
+	if net.ParseIP(host).IsUnspecified() {
+		host = "127.0.0.1"
+	}
+	return net.JoinHostPort(host, port)
+}
+
+// adminMatch is what an admin port must have in common with a broker or an older sidecar, which cannot name a sidecar
+// cluster.
+type adminMatch int
+
+const (
+	// sameSidecar is required if one of the two addresses is only a guess.
+	sameSidecar adminMatch = iota
+	// sameUpstream is enough if the user has chosen both.
+	sameUpstream
+)
+
+// useAdmin makes k read reports from a sidecar's admin port. It fails if that belongs to another cluster, whose history
+// an undo would otherwise apply to this one.
+func (k *kafkaClient) useAdmin(
+	ctx context.Context, c *subcommand.Invocation, sidecar *status.Sidecar, required adminMatch,
+) error {
+	connected, err := k.identify(ctx, commandGroup(c))
 	if err != nil {
 		return err
 	}
-	if s.kind == currentSidecar {
-		k.adminMatches = s.NodeID == sidecar.NodeID || s.ClusterID != "" && s.ClusterID == sidecar.ClusterID
+
+	if connected.kind == currentSidecar {
+		isPeer := connected.ClusterID != "" && connected.ClusterID == sidecar.ClusterID
+		k.adminMatches = isPeer || connected.NodeID == sidecar.NodeID
 	} else {
 		metadata, err := k.BrokerMetadata(ctx)
 		if err != nil {
 			return k.WrapErr("listing brokers", err)
 		}
-		sameKafka := sidecar.Upstream.ClusterID == "" || sidecar.Upstream.ClusterID == metadata.Cluster
-		k.adminMatches = sameKafka && (chosen || servesPorts(sidecar, metadata.Brokers))
+		upstreamDiffers := sidecar.Upstream.ClusterID != "" && sidecar.Upstream.ClusterID != metadata.Cluster
+		sidecarDiffers := required == sameSidecar && !servesPorts(sidecar, metadata.Brokers)
+		k.adminMatches = !upstreamDiffers && !sidecarDiffers
 	}
+
 	if !k.adminMatches {
 		return exit.UsageError(fmt.Errorf("--admin %s and %s belong to different clusters; "+
 			"set only --bootstrap, to the one that you mean", k.AdminAddr, k.Label))
@@ -130,14 +179,15 @@ func (k *kafkaClient) useAdmin(ctx context.Context, c *subcommand.Invocation, si
 	return nil
 }
 
-// findAdmin looks for an older sidecar's admin port at the configured address.
+// findAdmin looks for an older sidecar's admin port at the configured address, and makes k use it.
 func (k *kafkaClient) findAdmin(ctx context.Context, c *subcommand.Invocation) error {
-	var sidecar status.Sidecar
-	if admin.FetchJSON(k.AdminAddr, "/status", &sidecar) != nil || k.useAdmin(ctx, c, &sidecar, false) != nil {
-		return fmt.Errorf("the sidecar at %s runs an older version, and --admin %s is not its admin port; "+
-			"set --admin, or upgrade it", k.Label, k.AdminAddr)
+	if sidecar := sidecarAt(k.AdminAddr); sidecar != nil {
+		if err := k.useAdmin(ctx, c, sidecar, sameSidecar); err == nil {
+			return nil
+		}
 	}
-	return nil
+	return fmt.Errorf("the sidecar at %s runs an older version, and --admin %s is not its admin port; "+
+		"set --admin, or upgrade it", k.Label, k.AdminAddr)
 }
 
 // commandGroup returns the command's group, or any valid id if it has none.

@@ -17,22 +17,28 @@ import (
 // the sidecars' own report will do.
 type brokerReport func(*kafkaClient, context.Context, *subcommand.Invocation) (any, error)
 
+// describeGroup returns a group's members, offsets and owner, but not its lag. Even with an error, the report names the
+// group.
 func (k *kafkaClient) describeGroup(ctx context.Context, coordinator api.Upstream, id string) (*report.Report, error) {
 	r, err := report.FromBroker(ctx, coordinator, id)
 	if err != nil {
 		return r, k.DescribeError(id, err)
 	}
 	r.AddUncommittedPartitions()
+
 	if k.server.kind != plainBroker {
 		owners, _ := k.queryOwners(ctx, id)
 		r.Home = remote.OwnerSidecars
-		if owners[id] != "" { // a group that cannot migrate is refused
+
+		// The query is refused for a group that cannot migrate.
+		if owners[id] != "" {
 			r.Home = command.ParseOwnership(new(owners[id])).Home
 		}
 	}
 	return r, nil
 }
 
+// describeFromBroker is the brokerReport of 'groups describe'.
 func (k *kafkaClient) describeFromBroker(ctx context.Context, c *subcommand.Invocation) (any, error) {
 	r, err := k.describeGroup(ctx, k.Raw, c.Args[0])
 	if err != nil {
@@ -44,6 +50,9 @@ func (k *kafkaClient) describeFromBroker(ctx context.Context, c *subcommand.Invo
 	return r, observe.AddLag(ctx, k.Kafka, c.Stderr, r)
 }
 
+// unknownCount stands for a number of members or offsets that the list cannot show.
+const unknownCount = -1
+
 // summarize returns a group's row in the list. Its lag is nil unless it is known in every partition that has a commit.
 func summarize(r *report.Report) report.GroupSummary {
 	g := report.GroupSummary{Home: r.Home, Reason: r.Reason, Summary: group.Summary{
@@ -51,28 +60,37 @@ func summarize(r *report.Report) report.GroupSummary {
 	}}
 	g.Status = r.Status
 	g.SidecarCluster = r.SidecarCluster
+
+	// Of a claimed group, a broker knows only the placeholder member.
 	if g.SidecarCluster != "" {
-		g.Members = -1
+		g.Members = unknownCount
 	}
 
 	var uncommitted tracing.Uncommitted
-	total, known := int64(0), true
+	var totalLag int64
+	isLagKnown := true
 	for _, o := range r.Offsets {
-		switch {
-		case o.Offset >= 0:
-			g.Offsets++
-			if known = known && o.Lag != nil; known {
-				total += *o.Lag
+		if o.Offset < 0 {
+			if o.End != nil {
+				uncommitted.Add(1, *o.End-*o.Start)
 			}
-		case o.End != nil:
-			uncommitted.Add(1, *o.End-*o.Start)
+			continue
+		}
+
+		g.Offsets++
+		if o.Lag == nil {
+			isLagKnown = false
+		} else {
+			totalLag += *o.Lag
 		}
 	}
-	if known && g.Offsets > 0 {
-		g.Lag = &total
+	if isLagKnown && g.Offsets > 0 {
+		g.Lag = &totalLag
 	}
+
+	// Only a watched group has an activity. Any other needs one to say which records its lag leaves out.
 	g.Activity = r.Activity
-	if g.Activity == nil && known && uncommitted.Partitions > 0 {
+	if g.Activity == nil && isLagKnown && uncommitted.Partitions > 0 {
 		g.Activity = &tracing.GroupActivity{LagTrend: []int64{}, Uncommitted: uncommitted}
 	}
 	return g

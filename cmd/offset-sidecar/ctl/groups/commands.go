@@ -1,6 +1,8 @@
 package groups
 
 import (
+	"slices"
+
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -10,6 +12,12 @@ import (
 
 // Command returns the 'groups' subcommands. Each needs one address: a sidecar's admin or client port, or a broker.
 func Command(p *subcommand.Program) *cli.Command {
+	return subcommand.CommandGroup("groups", "inspect groups, pause them, and reset, export or import their offsets",
+		slices.Concat(inspectCommands(p), changeCommands(p), transferCommands(p))...)
+}
+
+// transferCommands returns the subcommands that copy the offsets of many groups.
+func transferCommands(p *subcommand.Program) []*cli.Command {
 	patterns := &cli.StringSliceFlag{
 		Name:  "group",
 		Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated",
@@ -31,16 +39,30 @@ func Command(p *subcommand.Program) *cli.Command {
 		Name:  "from",
 		Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE",
 	}
-	since := []cli.Flag{&cli.StringFlag{
-		Name:  "since",
-		Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp,
-	}}
-	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
 	fromConfig := &cli.StringFlag{
 		Name:  "from-config",
 		Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --from",
 	}
-	return subcommand.CommandGroup("groups", "inspect groups, pause them, and reset, export or import their offsets",
+
+	return []*cli.Command{
+		withPartialSuccessHelp(p.NewCommand("export",
+			"export committed offsets to a file or stdout",
+			groupsExport, []cli.Flag{patterns, file, format}, addressFlags())),
+		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
+			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
+			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat},
+			addressFlags(), subcommand.ExecuteFlag, liveFlags())),
+	}
+}
+
+// inspectCommands returns the subcommands that report on groups.
+func inspectCommands(p *subcommand.Program) []*cli.Command {
+	since := []cli.Flag{&cli.StringFlag{
+		Name:  "since",
+		Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp,
+	}}
+
+	return []*cli.Command{
 		withPartialSuccessHelp(p.NewCommand("list",
 			"list groups and their states",
 			groupsList, topicFlags("list only the groups with an offset or an assignment in", "all groups"),
@@ -61,6 +83,14 @@ func Command(p *subcommand.Program) *cli.Command {
 			"show a group's commit history, newest first",
 			groupsHistory, limitFlags(), since, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
 		peekCommand(p),
+	}
+}
+
+// changeCommands returns the subcommands that change one group.
+func changeCommands(p *subcommand.Program) []*cli.Command {
+	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
+
+	return []*cli.Command{
 		withPartialSuccessHelp(p.NewCommand("undo GROUP",
 			"restore a group's offsets as of an earlier time (dry run without --execute)",
 			groupsUndo, limitFlags(), to("`TIME` to restore: "+phrase.TimeHelp),
@@ -83,14 +113,7 @@ func Command(p *subcommand.Program) *cli.Command {
 		p.NewCommand("delete GROUP",
 			"delete a group and its offsets (dry run without --execute)",
 			groupsDelete, addressFlags(), subcommand.ExecuteFlag, waitFlag),
-		withPartialSuccessHelp(p.NewCommand("export",
-			"export committed offsets to a file or stdout",
-			groupsExport, []cli.Flag{patterns, file, format}, addressFlags())),
-		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
-			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
-			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat},
-			addressFlags(), subcommand.ExecuteFlag, liveFlags())),
-	)
+	}
 }
 
 // withPartialSuccessHelp adds a description of partial success to a subcommand's help.

@@ -1,13 +1,27 @@
 // Package groups implements the 'groups' subcommands (commands.go), which inspect groups and change their offsets.
 //
-// Each needs only one of --admin and --bootstrap, and never mixes two clusters (address.go). Its reports come from
-// either port of a sidecar (view.go), or from ordinary Kafka requests (brokerreport.go), to which package observe can
-// add a status (watch.go). An undo takes each offset from the sidecars' history or from Kafka's (undoplan.go),
-// and refuses a time that neither covers (undogaps.go).
+// Each needs only one of --admin and --bootstrap, and never mixes two clusters (address.go). --bootstrap may be a
+// sidecar of any version, or a broker (server.go). Reports come from either port of a sidecar (view.go), or from
+// ordinary Kafka requests (brokerreport.go), to which package observe can add a status (watch.go).
 //
-// A change is a dry run unless --execute is set. If one group or partition fails, it is reported and the others are
-// still processed (skipped.go).
+// # Changing offsets
 //
-// The sidecars themselves change a group whose members run. The subcommand sends them a command (control.go) for a seek
-// (live.go) or a pause (pause.go), and reports whether the members follow it (follow.go).
+// Seek, undo, clone and import differ only in how they find the positions that a group should have. Those all take the
+// same steps (changes.go), of which a dry run takes the first two:
+//
+//  1. Check them against the topics and the bounds of their logs (validate.go).
+//  2. Compare them with the group, which must have no members (changeplan.go, inuse.go).
+//  3. Commit them, and read them back (commit.go).
+//  4. Print how to undo the change (undohint.go), and wait until the upstream cluster has it (mirrored.go).
+//
+// If one group or partition fails, it is reported and the others are still processed (skipped.go).
+//
+// An undo (undoplan.go) takes each offset from the sidecars' history or from Kafka's (undomerge.go), and refuses a time
+// that neither covers (undogaps.go).
+//
+// # Changing a running group
+//
+// The sidecars themselves change a group whose members run. The subcommand sends them a command (control.go) for a
+// pause (pause.go) or a live seek (live.go), which replaces steps 2 and 3. It then only watches whether the members
+// follow (follow.go, partitionseek.go), so interrupting it cancels nothing.
 package groups

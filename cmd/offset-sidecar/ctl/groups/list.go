@@ -32,6 +32,7 @@ func groupsList(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
+
 	l := &listing{topics: topics, watch: watching}
 	fallback := func(k *kafkaClient, ctx context.Context, c *subcommand.Invocation) (any, error) {
 		return l.fromBroker(ctx, c, k)
@@ -47,6 +48,7 @@ func groupsList(c *subcommand.Invocation) error {
 	if err := remote.Show(c, fetch, &all, table, rows); err != nil {
 		return err
 	}
+
 	if watching.limit > 0 && !l.isAtBroker {
 		fmt.Fprintln(c.Stderr, "warning: ignoring --observe, which is for a broker; sidecars always watch their groups")
 	}
@@ -58,11 +60,15 @@ func groupsList(c *subcommand.Invocation) error {
 
 // listing is one run of 'groups list'.
 type listing struct {
-	topics     selection
-	watch      *watch
-	missing    skipped // the groups that may belong in the list, but are not in it or lack some values
-	denied     skipped // those whose values ACLs hide, which is no failure
+	topics selection
+	watch  *watch
+	// isAtBroker is set once it is clear that no sidecar contributes to the list.
 	isAtBroker bool
+
+	// missing has the groups that may belong in the list, but are not in it or lack some values.
+	missing skipped
+	// denied has the groups whose values ACLs hide, which is no failure.
+	denied skipped
 }
 
 // fetchReaders lists the groups that read the selected topics. The sidecars' list names no topics, so the groups are
@@ -164,6 +170,7 @@ func (l *listing) readSelected(
 	for _, result := range results {
 		switch {
 		case result.Err != nil && len(l.topics) > 0:
+			// It is unknown whether the group reads the topics, so it is reported instead of listed.
 			l.missing.add(phrase.Group(result.Group), result.Err)
 		case l.selects(result.Report):
 			selected = append(selected, result)
@@ -207,23 +214,26 @@ func (l *listing) selects(r *report.Report) bool {
 func unreadableRow(r *report.Report, listed kadm.ListedGroup) report.GroupSummary {
 	row := summarize(r)
 	row.State = cmp.Or(listed.State, r.State)
-	row.Members = -1
-	row.Offsets = -1
+	row.Members = unknownCount
+	row.Offsets = unknownCount
 	return row
 }
 
 func (l *listing) writeTable(c *subcommand.Invocation, w io.Writer, all *report.List) error {
-	switch {
-	case len(all.Groups) > 0:
-	case len(l.missing) > 0:
-		return nil
-	case len(l.topics) > 0:
-		phrase.Fprintf(w, "No group has an offset or an assignment in%s.\n", topicArgs(l.topics...))
-		return nil
-	case l.isAtBroker:
-		phrase.Fprintf(w, "There are no groups, or this login may describe none.\n")
-		return nil
+	if len(all.Groups) == 0 {
+		switch {
+		case len(l.missing) > 0:
+			// There may well be groups, as the command's error will say.
+			return nil
+		case len(l.topics) > 0:
+			phrase.Fprintf(w, "No group has an offset or an assignment in%s.\n", topicArgs(l.topics...))
+			return nil
+		case l.isAtBroker:
+			phrase.Fprintf(w, "There are no groups, or this login may describe none.\n")
+			return nil
+		}
 	}
+
 	if !l.isAtBroker {
 		return admin.WriteGroups(w, all)
 	}
@@ -242,7 +252,6 @@ func writeListCSV(w *csv.Writer, all *report.List) {
 		if g.State == report.DeadState {
 			continue
 		}
-		members, partitions := int64(g.Members), int64(g.Offsets)
-		_ = w.Write([]string{g.Group, g.State, csvInt(&members), csvInt(&partitions), csvInt(g.Lag), g.Home, g.Status})
+		_ = w.Write([]string{g.Group, g.State, csvCount(g.Members), csvCount(g.Offsets), csvInt(g.Lag), g.Home, g.Status})
 	}
 }

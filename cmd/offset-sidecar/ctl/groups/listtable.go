@@ -30,8 +30,8 @@ func writeBrokerTable(w io.Writer, all *report.List) error {
 		{"GROUP", true, func(g report.GroupSummary) string { return admin.Abbreviate(g.Group) }},
 		{"STATE", true, formatState},
 		{"STATUS", hasStatus, func(g report.GroupSummary) string { return g.Trouble() }},
-		{"MEMBERS", true, func(g report.GroupSummary) string { return csvInt(new(int64(g.Members))) }},
-		{"PARTITIONS", true, func(g report.GroupSummary) string { return csvInt(new(int64(g.Offsets))) }},
+		{"MEMBERS", true, func(g report.GroupSummary) string { return csvCount(g.Members) }},
+		{"PARTITIONS", true, func(g report.GroupSummary) string { return csvCount(g.Offsets) }},
 		{"LAG", true, formatLag},
 		{"OWNER", hasOwners, func(g report.GroupSummary) string { return admin.FormatOwner(g.Home, g.SidecarCluster) }},
 	}
@@ -57,6 +57,7 @@ func writeBrokerTable(w io.Writer, all *report.List) error {
 	return t.Flush()
 }
 
+// formatState returns the STATE column. It is empty for a claimed group, whose state at a broker is only the claim's.
 func formatState(g report.GroupSummary) string {
 	switch {
 	case g.SidecarCluster != "":
@@ -120,18 +121,34 @@ func printListHints(c *subcommand.Invocation, all *report.List) {
 	}
 }
 
-// compareTrouble orders groups by their status, worst first, and then by their lag. A group that has lag and was not
-// seen to consume comes before the healthy ones.
+// compareTrouble orders watched groups by their status, worst first, and then by their lag. It cannot use
+// [report.WorstFirst], which needs the age of a backlog: a watch of all groups does not search for that.
 func compareTrouble(a, b report.GroupSummary) int {
-	lagOf := func(g report.GroupSummary) int64 { return *cmp.Or(g.Lag, new(int64)) }
-	rank := func(g report.GroupSummary) int {
-		switch {
-		case troubleMeanings[g.Trouble()] != "":
-			return 1 + g.Severity()
-		case g.Status == "" && g.SidecarCluster == "" && lagOf(g) > 0:
-			return 1
-		}
+	byTrouble := cmp.Compare(troubleRank(b), troubleRank(a))
+	byLag := cmp.Compare(lagOrZero(b), lagOrZero(a))
+	return cmp.Or(byTrouble, byLag)
+}
+
+// troubleRank ranks a watched group for sorting. Higher is worse.
+func troubleRank(g report.GroupSummary) int {
+	const (
+		healthy = iota
+		suspect
+	)
+	if troubleMeanings[g.Trouble()] != "" {
+		return suspect + g.Severity()
+	}
+
+	// A claimed group never has a status at a broker. Any other without one was not seen to consume.
+	if g.Status == "" && g.SidecarCluster == "" && lagOrZero(g) > 0 {
+		return suspect
+	}
+	return healthy
+}
+
+func lagOrZero(g report.GroupSummary) int64 {
+	if g.Lag == nil {
 		return 0
 	}
-	return cmp.Or(cmp.Compare(rank(b), rank(a)), cmp.Compare(lagOf(b), lagOf(a)))
+	return *g.Lag
 }

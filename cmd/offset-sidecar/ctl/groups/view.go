@@ -1,18 +1,12 @@
 package groups
 
 import (
-	"cmp"
 	"context"
-	"encoding/csv"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/url"
-	"strconv"
 
-	"github.com/offset-sidecar/offset-sidecar/admin"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -27,16 +21,20 @@ type noViewError struct{ error }
 // adminView fetches a view from --admin.
 func adminView(c *subcommand.Invocation, view api.View, id string) (remote.Response, error) {
 	query := "/?format=json&group=" + url.QueryEscape(id)
-	return remote.Get(c, map[api.View]string{
-		api.ListView: "/groups?format=json", api.GroupView: "/groups" + query, api.HistoryView: "/history" + query,
-	}[view])
+	paths := map[api.View]string{
+		api.ListView:    "/groups?format=json",
+		api.GroupView:   "/groups" + query,
+		api.HistoryView: "/history" + query,
+	}
+	return remote.Get(c, paths[view])
 }
 
 // view fetches a view from the cluster that k is connected to.
 func (k *kafkaClient) view(
 	ctx context.Context, c *subcommand.Invocation, view api.View, id string,
 ) (remote.Response, error) {
-	switch s, err := k.identify(ctx, id); {
+	s, err := k.identify(ctx, id)
+	switch {
 	case err != nil:
 		return remote.Response{}, err
 	case k.adminMatches:
@@ -49,7 +47,9 @@ func (k *kafkaClient) view(
 		}
 		return adminView(c, view, id)
 	}
-	switch result, err := k.requestView(ctx, view, id); {
+
+	result, err := k.requestView(ctx, view, id)
+	switch {
 	case err != nil:
 		return remote.Response{}, k.WrapErr("requesting a report", err)
 	case result.NoGroup:
@@ -78,8 +78,13 @@ func (k *kafkaClient) requestView(ctx context.Context, view api.View, id string)
 	if err != nil {
 		return nil, err
 	}
+
+	// The response has no field for a result, so a sidecar puts it into the error message.
 	for _, r := range resp.(*kmsg.IncrementalAlterConfigsResponse).Resources {
-		if r.ErrorCode == 0 && r.ErrorMessage != nil && json.Unmarshal([]byte(*r.ErrorMessage), &result) == nil {
+		if r.ErrorCode != 0 || r.ErrorMessage == nil {
+			continue
+		}
+		if err := json.Unmarshal([]byte(*r.ErrorMessage), &result); err == nil {
 			return result, nil
 		}
 	}
@@ -94,6 +99,7 @@ func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerRepor
 		if !c.IsSet("bootstrap") {
 			return adminView(c, view, id)
 		}
+
 		ctx, k, done, err := connectGroups(c)
 		if err != nil {
 			return remote.Response{}, err
@@ -103,6 +109,7 @@ func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerRepor
 		if !errors.As(err, new(noViewError)) {
 			return resp, err
 		}
+
 		value, fallbackErr := fallback(k, ctx, c)
 		if errors.Is(fallbackErr, errors.ErrUnsupported) {
 			return resp, err
@@ -112,61 +119,4 @@ func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerRepor
 		}
 		return remote.ResponseOf(k.Label, value)
 	}
-}
-
-// groupsDescribe implements 'groups describe'.
-func groupsDescribe(c *subcommand.Invocation) error {
-	var r report.Report
-	table := func(w io.Writer) error { return admin.WriteGroup(w, &r) }
-	err := showGroup(c, (*kafkaClient).describeFromBroker, &r, table, func(w *csv.Writer) {
-		_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
-		for _, o := range r.Offsets {
-			partition := strconv.Itoa(int(o.Partition))
-			_ = w.Write([]string{
-				r.Group, o.Topic, partition, csvInt(&o.Offset), csvInt(o.End), csvInt(o.Lag), o.Status,
-			})
-		}
-	})
-	if errors.As(err, new(remote.NoGroupError)) {
-		return fmt.Errorf("%w\nIf it was deleted, look for its commits with: offset-sidecar groups history%s %s",
-			err, remote.RepeatAddress(c), phrase.GroupArgs(c.Args[0]))
-	}
-	return err
-}
-
-// csvInt formats n for CSV. An unknown value, nil or negative, is empty.
-func csvInt(n *int64) string {
-	if n == nil || *n < 0 {
-		return ""
-	}
-	return strconv.FormatInt(*n, 10)
-}
-
-// groupsExplain implements 'groups explain'.
-func groupsExplain(c *subcommand.Invocation) error {
-	watching, err := newWatch(c, observe.DefaultLimit)
-	if err != nil {
-		return err
-	}
-
-	var r report.Report
-	err = showGroup(c, watching.explain, &r, func(w io.Writer) error {
-		if c.Bool("verbose") || r.Verdict == "" { // older sidecars give no verdict
-			admin.WriteExplanation(w, &r)
-		} else {
-			admin.WriteVerdict(w, &r)
-		}
-		return nil
-	}, nil)
-	return cmp.Or(err, watching.err())
-}
-
-func showGroup(
-	c *subcommand.Invocation, fallback brokerReport,
-	into *report.Report, table func(io.Writer) error, rows func(*csv.Writer),
-) error {
-	if _, err := groupArg(c); err != nil {
-		return err
-	}
-	return remote.Show(c, reportFetcher(c, api.GroupView, fallback), into, table, rows)
 }

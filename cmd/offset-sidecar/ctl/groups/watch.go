@@ -25,13 +25,17 @@ func observeFlag(usage, defaultText string) []cli.Flag {
 
 // watch is a command's wait for the commits of groups at a broker.
 type watch struct {
-	stderr     io.Writer
-	limit      time.Duration
+	stderr io.Writer
+	limit  time.Duration
+	// isExplicit is set if the limit comes from --observe.
 	isExplicit bool
+	// cutShortBy is why the watch has ended early, or "".
 	cutShortBy string
 
-	nextLine    time.Duration
-	hasOpenLine bool // a terminal shows the progress, without a newline
+	// nextLine is when, counted from the start, the next line of progress is due if stderr is not a terminal.
+	nextLine time.Duration
+	// hasOpenLine is set while a terminal shows the progress, without a newline.
+	hasOpenLine bool
 }
 
 func newWatch(c *subcommand.Invocation, defaultLimit time.Duration) (*watch, error) {
@@ -75,7 +79,7 @@ func (w *watch) eraseProgress() {
 	}
 }
 
-// finish must be called when the watch has ended. observation may be nil.
+// finish erases the progress, and notes whether the watch was cut short. observation may be nil.
 func (w *watch) finish(ctx context.Context, observation *report.Observation) {
 	w.eraseProgress()
 	if ctx.Err() != nil {

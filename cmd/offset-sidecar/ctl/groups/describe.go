@@ -1,0 +1,83 @@
+package groups
+
+import (
+	"cmp"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// groupsDescribe implements 'groups describe'.
+func groupsDescribe(c *subcommand.Invocation) error {
+	var r report.Report
+	table := func(w io.Writer) error { return admin.WriteGroup(w, &r) }
+	rows := func(w *csv.Writer) { writeOffsetsCSV(w, &r) }
+
+	err := showGroup(c, (*kafkaClient).describeFromBroker, &r, table, rows)
+	if errors.As(err, new(remote.NoGroupError)) {
+		return fmt.Errorf("%w\nIf it was deleted, look for its commits with: offset-sidecar groups history%s %s",
+			err, remote.RepeatAddress(c), phrase.GroupArgs(c.Args[0]))
+	}
+	return err
+}
+
+func writeOffsetsCSV(w *csv.Writer, r *report.Report) {
+	_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
+	for _, o := range r.Offsets {
+		partition := strconv.Itoa(int(o.Partition))
+		_ = w.Write([]string{r.Group, o.Topic, partition, csvInt(&o.Offset), csvInt(o.End), csvInt(o.Lag), o.Status})
+	}
+}
+
+// csvInt formats n for CSV. An unknown value, nil or negative, is empty.
+func csvInt(n *int64) string {
+	if n == nil || *n < 0 {
+		return ""
+	}
+	return strconv.FormatInt(*n, 10)
+}
+
+// csvCount is csvInt for a count, which may be unknownCount.
+func csvCount(n int) string { return csvInt(new(int64(n))) }
+
+// groupsExplain implements 'groups explain'.
+func groupsExplain(c *subcommand.Invocation) error {
+	watching, err := newWatch(c, observe.DefaultLimit)
+	if err != nil {
+		return err
+	}
+
+	var r report.Report
+	text := func(w io.Writer) error {
+		// An older sidecar's report has no verdict.
+		if c.Bool("verbose") || r.Verdict == "" {
+			admin.WriteExplanation(w, &r)
+		} else {
+			admin.WriteVerdict(w, &r)
+		}
+		return nil
+	}
+	err = showGroup(c, watching.explain, &r, text, nil)
+	return cmp.Or(err, watching.err())
+}
+
+// showGroup decodes the report on the GROUP argument, and prints it in the format that the user has chosen.
+func showGroup(
+	c *subcommand.Invocation, fallback brokerReport,
+	into *report.Report, table func(io.Writer) error, rows func(*csv.Writer),
+) error {
+	if _, err := groupArg(c); err != nil {
+		return err
+	}
+	return remote.Show(c, reportFetcher(c, api.GroupView, fallback), into, table, rows)
+}
