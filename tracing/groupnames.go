@@ -210,8 +210,14 @@ func reduceTopics(add func(sum float64, t *GroupTopic) float64) func(*row) float
 	}
 }
 
+// statusNumbers are the values of offset_sidecar_group_status. Alert rules compare them with >=, so paused is lowest.
+var statusNumbers = map[string]float64{
+	"paused": 0, "idle": 1, "moving": 2, "behind": 3, "uncommitted": 4, "unread": 5, "stalled": 6,
+}
+
 func groupStatus(r *row) float64 {
-	return valueIf(r.group.Status > StatusUnknown, statusNumbers[r.group.Status])
+	number, isKnown := statusNumbers[r.group.Status]
+	return valueIf(isKnown, number)
 }
 
 func addLag(sum float64, t *GroupTopic) float64 { return sum + float64(t.Lag) }

@@ -27,11 +27,11 @@ type Group struct {
 	Type                          string // classic or consumer
 	State, ProtocolType, Protocol string
 	Members                       int
-	Commits                       uint32 // offsets committed since this sidecar became active
-	Unprotected                   bool   // a consumer that bypasses the sidecars could join the same group upstream
-	Node                          int32  // broker id reported as the group's coordinator; -1 if none
-	Status                        Status
-	StatusSince                   time.Time      // when Status became worse than StatusMoving
+	Commits                       uint32         // offsets committed since this sidecar became active
+	Unprotected                   bool           // a consumer that bypasses the sidecars could join the same group upstream
+	Node                          int32          // broker id reported as the group's coordinator; -1 if none
+	Status                        string         // the name of a diagnosis.Status; empty if not known yet
+	StatusSince                   time.Time      // when Status became worse than moving
 	Idle                          int            // members without partitions
 	Owners                        []Member       // all members, indexed by GroupPartition.Owner
 	Topics                        []GroupTopic   // sorted by name
@@ -90,7 +90,6 @@ type GroupTopic struct {
 	Lag        int64            // sum over partitions
 	LagMax     int64            // largest lag of a partition
 	SecondsMax float64          // largest lag of a partition, in seconds
-	Status     Status           // worst status of a partition
 	Verdict    Verdict          // worst verdict of a partition; 0 if not computed
 	Members    int              // members assigned partitions of this topic
 	Assigned   int              // partitions assigned to members

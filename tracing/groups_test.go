@@ -23,7 +23,7 @@ func twoGroups() *Groups {
 			{Name: `a"b` + "\xff", State: "Empty", Node: 2, Topics: []GroupTopic{{
 				Name: "gone", Committed: 1, Offset: 5, Partitions: []GroupPartition{{Owner: -1, Offset: 5, Lag: -1, Seconds: nan}},
 			}}},
-			{Name: "shop", State: "Stable", ProtocolType: "consumer", Protocol: "range", Members: 2, Commits: 9, Node: 1, Idle: 1, Status: StatusStalled,
+			{Name: "shop", State: "Stable", ProtocolType: "consumer", Protocol: "range", Members: 2, Commits: 9, Node: 1, Idle: 1, Status: "stalled",
 				Owners: []Member{{"c1-7f", "c1", "/10.0.0.7"}, {"c2-80", "c2", "/10.0.0.8"}},
 				Topics: []GroupTopic{{
 					Name: "orders", Committed: 2, Offset: 47, LagKnown: true, Lag: 60, LagMax: 60, SecondsMax: 12.5, Members: 1, Assigned: 2, Verdict: VerdictFailing,
@@ -280,7 +280,7 @@ func TestStatusNumbersAreStable(t *testing.T) {
 	for name, want := range map[string]float64{
 		"paused": 0, "idle": 1, "moving": 2, "behind": 3, "uncommitted": 4, "unread": 5, "stalled": 6,
 	} {
-		if got := groupStatus(&row{group: &Group{Status: StatusOf(name)}}); got != want {
+		if got := groupStatus(&row{group: &Group{Status: name}}); got != want {
 			t.Errorf("%s is %v, want %v", name, got, want)
 		}
 	}

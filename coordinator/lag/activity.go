@@ -70,10 +70,10 @@ func (e *evaluator) recordActivity(metrics *tracing.Group) *activity {
 
 // pace returns whether the group keeps up. a may be nil.
 func (a *activity) pace() diagnosis.Direction {
-	if a == nil {
+	if a == nil || a.rates == nil {
 		return diagnosis.Unmeasured
 	}
-	return diagnosis.PaceOf(a.rates)
+	return diagnosis.PaceOf(a.rates.Consumed, a.rates.Produced)
 }
 
 // summarize returns the activity of a group that has been judged.
@@ -88,7 +88,7 @@ func (e *evaluator) summarize(a *activity, metrics *tracing.Group, tracked []par
 	}
 
 	isGaining := a.rates != nil && a.rates.Consumed > a.rates.Produced
-	if summary.Backlog && metrics.Status == tracing.StatusMoving && isGaining {
+	if summary.Backlog && metrics.Status == diagnosis.StatusMoving.String() && isGaining {
 		left := a.trend[len(a.trend)-1] + summary.Uncommitted.Records
 		summary.CatchUpSeconds = math.Ceil(float64(left) / (a.rates.Consumed - a.rates.Produced))
 	}
@@ -229,7 +229,7 @@ func findBlocked(partitions []partitionProgress, now diagnosis.Time) *tracing.Bl
 		if p.Trouble.CrashedRecently(now) {
 			crashing = addBlocked(crashing, p)
 			crashing.CrashLoop = true
-		} else if p.verdict.IsOverdue() || p.verdict.Status == tracing.StatusStalled {
+		} else if p.verdict.IsOverdue() || p.verdict.Status == diagnosis.StatusStalled {
 			stalled = addBlocked(stalled, p)
 		}
 	}

@@ -367,7 +367,7 @@ func TestStatusVerdictAndProbeOfConsumers(t *testing.T) {
 					continue
 				}
 				r = a.scan(w)
-				if metric := w.First().Status.String(); metric != r.Status && !a.droppedOut {
+				if metric := w.First().Status; metric != r.Status && !a.droppedOut {
 					t.Errorf("at %d s, the status is %q in the metrics and %q in the report", a.now, metric, r.Status)
 				}
 				if r.Status != "idle" && r.Status != "moving" && strings.Contains(r.Summary, "is healthy") {

@@ -22,6 +22,9 @@ type evaluator struct {
 	departures    []departure
 	hasLostOwner  bool // since the last scan, at an offset that is stuck
 
+	// hasUnobservedPause is set if a paused partition gets no verdict, because its log is unknown.
+	hasUnobservedPause bool
+
 	partitions []partitionProgress
 	samples    []sample // one for each of the partitions
 	members    members
@@ -66,11 +69,12 @@ func (e *evaluator) evaluate(overview *group.Overview) tracing.Group {
 	}
 
 	activity := e.recordActivity(&metrics)
-	e.judge(&metrics, activity.pace())
+	status := e.judge(&metrics, activity.pace())
+	metrics.Status = status.String()
 
 	tracked := e.track(overview.ID, withoutBlank(e.partitions))
 	e.trackStalls(tracked)
-	metrics.StatusSince = e.statusSince(metrics.Status, tracked)
+	metrics.StatusSince = e.statusSince(status, tracked)
 	if activity != nil {
 		metrics.Activity = e.summarize(activity, &metrics, tracked)
 	}
@@ -85,6 +89,7 @@ func (e *evaluator) reset(overview *group.Overview) {
 	e.ownersUnknown = len(overview.Members) > 0 && !hasKnownAssignment
 	e.departures = departuresSince(overview, e.scannedAt)
 	e.hasLostOwner = false
+	e.hasUnobservedPause = false
 
 	e.partitions = e.partitions[:0]
 	e.samples = e.samples[:0]
@@ -164,7 +169,7 @@ func (e *evaluator) addPartition(topic *tracing.GroupTopic, offset group.Overvie
 	if exists && logs[index].end >= 0 {
 		e.observe(topic, &series, diagnosis.Time(offset.Committed), &logs[index])
 	} else if e.group.Pauses.Has(group.Partition{Topic: topic.Name, Index: index}) {
-		topic.Status = max(topic.Status, tracing.StatusPaused)
+		e.hasUnobservedPause = true
 	}
 
 	if series.Lag >= 0 {
@@ -264,8 +269,8 @@ func (e *evaluator) isIgnored(topic *tracing.GroupTopic, previous *partitionProg
 	return !mayBeAssigned && !wasLeftUncommitted
 }
 
-// judge sets the status of the observed partitions, of their topics and of the group.
-func (e *evaluator) judge(metrics *tracing.Group, pace diagnosis.Direction) {
+// judge decides the status of each partition, and returns that of the group.
+func (e *evaluator) judge(metrics *tracing.Group, pace diagnosis.Direction) diagnosis.Status {
 	e.members.add(e.partitions)
 
 	var worst diagnosis.Worst
@@ -280,8 +285,6 @@ func (e *evaluator) judge(metrics *tracing.Group, pace diagnosis.Direction) {
 		}
 		progress.verdict = verdict
 
-		topic := metrics.Topic(progress.topic)
-		topic.Status = max(topic.Status, verdict.Status)
 		worst.Add(verdict.Status, progress.hasOffset() || len(e.group.Offsets) == 0)
 	}
 
@@ -290,13 +293,12 @@ func (e *evaluator) judge(metrics *tracing.Group, pace diagnosis.Direction) {
 		var topics []string
 		for i := range metrics.Topics {
 			topics = append(topics, metrics.Topics[i].Name)
-			worst.Add(metrics.Topics[i].Status, false)
 		}
-		if PausesUnknownTopic(e.group.Pauses, topics) {
-			worst.Add(tracing.StatusPaused, false)
+		if e.hasUnobservedPause || PausesUnknownTopic(e.group.Pauses, topics) {
+			worst.Add(diagnosis.StatusPaused, false)
 		}
 	}
-	metrics.Status = worst.Status()
+	return worst.Status()
 }
 
 // withoutBlank removes the blank partitions, in place.
@@ -305,11 +307,11 @@ func withoutBlank(all []partitionProgress) []partitionProgress {
 }
 
 // statusSince returns when the group's status began, or the zero time unless it is worse than moving.
-func (e *evaluator) statusSince(status tracing.Status, partitions []partitionProgress) time.Time {
-	if status <= tracing.StatusMoving {
+func (e *evaluator) statusSince(status diagnosis.Status, partitions []partitionProgress) time.Time {
+	if status <= diagnosis.StatusMoving {
 		return time.Time{}
 	}
-	if status == tracing.StatusPaused {
+	if status == diagnosis.StatusPaused {
 		// The oldest rule is never an exemption.
 		return e.group.Pauses[0].Since
 	}

@@ -56,7 +56,7 @@ func (w *scanHarness) poll(groups ...group.Overview) {
 	w.shown = r.publish(time.Now())
 }
 
-func (w *scanHarness) status() string { return w.shown.Groups[0].Status.String() }
+func (w *scanHarness) status() string { return w.shown.Groups[0].Status }
 
 // consumers returns a stable group with these members. Member i is assigned partition i of "t".
 func consumers(members int, offsets ...int64) group.Overview {

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // scenario describes a partition over time, in seconds from noon, after two hours of the same behavior.
@@ -100,7 +98,7 @@ func TestStalledStatusReportsItsStart(t *testing.T) {
 	for range 11 {
 		w.poll(o)
 	}
-	if g := w.shown.Groups[0]; g.Status != tracing.StatusStalled || !g.StatusSince.Equal(after(-1150)) {
+	if g := w.shown.Groups[0]; g.Status != "stalled" || !g.StatusSince.Equal(after(-1150)) {
 		t.Errorf("%v since %v", g.Status, g.StatusSince)
 	}
 }

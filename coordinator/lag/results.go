@@ -6,7 +6,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // Results holds what the last poll found beyond the metrics, for reports. It is safe for concurrent use. The zero value
@@ -41,7 +40,7 @@ func (r *Results) AddStatus(d *group.Description) {
 
 	for i := range partitions {
 		p := &partitions[i]
-		isOfInterest := p.Owner.IsPresent() || p.verdict.Status >= tracing.StatusPaused
+		isOfInterest := p.Owner.IsPresent() || p.verdict.Status >= diagnosis.StatusPaused
 		if isListed[p] || p.hasOffset() || !isOfInterest {
 			continue
 		}
@@ -74,7 +73,7 @@ func (p *partitionProgress) addStatus(current *group.OffsetDescription) {
 		status = diagnosis.ReviseAdvanced(status)
 	}
 	current.Status = status.String()
-	if status > tracing.StatusMoving {
+	if status > diagnosis.StatusMoving {
 		current.StatusSince = p.statusSince.AsTime()
 	}
 }
@@ -142,12 +141,12 @@ func (r *Results) Stuck(id string, now time.Time) (all []Stuck) {
 
 // isStuck reports whether the partition has lag that neither a pause nor the time between two commits explains.
 func (p *partitionProgress) isStuck() bool {
-	if p.Records.StuckSince == 0 || p.verdict.Status == tracing.StatusPaused {
+	if p.Records.StuckSince == 0 || p.verdict.Status == diagnosis.StatusPaused {
 		return false
 	}
 
 	isSuspect := p.search != nil || p.Trouble.OwnersLost > 0 || p.cause() != ""
-	return isSuspect || p.verdict.Status != tracing.StatusMoving
+	return isSuspect || p.verdict.Status != diagnosis.StatusMoving
 }
 
 func (p *partitionProgress) cause() Cause {

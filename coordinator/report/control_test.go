@@ -99,7 +99,7 @@ func TestListShowsPauseBeforeNextScan(t *testing.T) {
 		{"paused", nil, "moving"},
 	} {
 		e := GroupSummary{Status: test.scanned, pauses: test.pauses}
-		if e.addLag(&tracing.Group{Status: tracing.StatusOf(e.Status)}); e.Status != test.want {
+		if e.addLag(&tracing.Group{Status: e.Status}); e.Status != test.want {
 			t.Errorf("%+v: %s", test, e.Status)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // This file has the words for a report that comes directly from a broker, where they differ from the sidecars'.
@@ -177,7 +176,7 @@ func (r *Report) checkDirectRebalance(p *problems) {
 
 // directSummary is stateSummary for a report from a broker.
 func (r *Report) directSummary(healthy bool) string {
-	isAssignedManually := len(r.Members) == 0 && r.Status == tracing.StatusMoving.String()
+	isAssignedManually := len(r.Members) == 0 && r.Status == diagnosis.StatusMoving.String()
 	switch {
 	case r.SidecarCluster != "":
 		return ""

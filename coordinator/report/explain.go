@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // Explanation is the human-readable part of a [Report].
@@ -45,8 +45,8 @@ func (r *Report) Explain() {
 	r.Explanation = Explanation{NextSteps: []string{}, Notes: []string{}, Committers: []string{}, Advice: []string{}}
 	problems, impaired := r.findProblems()
 	r.Summary = r.summarize(problems)
-	status := tracing.StatusOf(r.Status)
-	r.StatusOutdated = impaired && (status == tracing.StatusMoving || status == tracing.StatusIdle)
+	status := diagnosis.StatusOf(r.Status)
+	r.StatusOutdated = impaired && (status == diagnosis.StatusMoving || status == diagnosis.StatusIdle)
 	r.Verdict, r.Evidence = cutSentence(r.Summary)
 	for i, p := range problems {
 		if verdict, evidence := cutSentence(p.summary); i == 0 {

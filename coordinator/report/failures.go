@@ -9,9 +9,9 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // A record that makes its consumer crash or hang shows as an offset that does not advance while members come and go.
@@ -38,7 +38,7 @@ func (r *Report) checkFailures(p *problems) {
 
 // checkStall reports assigned partitions whose offsets are overdue. It does not wait until they count as stalled.
 func (r *Report) checkStall(p *problems) {
-	stalled, since := r.partitionsWithStatus(tracing.StatusStalled), r.StatusSince
+	stalled, since := r.partitionsWithStatus(diagnosis.StatusStalled), r.StatusSince
 	verdict := "The group is stalled on %d of %s."
 	if len(stalled) == 0 {
 		verdict, since = "The group has stopped advancing in %d of %s.", r.Now

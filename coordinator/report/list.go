@@ -67,7 +67,7 @@ func (e *GroupSummary) Trouble() string {
 		return "refused"
 	case isCrashing(e.Activity):
 		return "crashing"
-	case e.Unmirrored != "" && tracing.StatusOf(e.Status) < tracing.StatusBehind:
+	case e.Unmirrored != "" && diagnosis.StatusOf(e.Status) < diagnosis.StatusBehind:
 		return "unmirrored"
 	}
 	return e.Status
@@ -79,7 +79,7 @@ func (e *GroupSummary) Severity() int { return max(0, slices.Index(troubles[:], 
 // WorstFirst orders groups by severity. Those with a backlog but no other trouble come before the healthy ones, the
 // largest backlog first. The dashboard has the same order.
 func WorstFirst(a, b *GroupSummary) int {
-	healthy := slices.Index(troubles[:], tracing.StatusMoving.String())
+	healthy := slices.Index(troubles[:], diagnosis.StatusMoving.String())
 	severityA, severityB := a.Severity(), b.Severity()
 	bySeverity := cmp.Compare(severityB, severityA)
 	if severityA > healthy || severityB > healthy {
@@ -257,15 +257,15 @@ func (e *GroupSummary) addLag(scanned *tracing.Group) {
 	}
 	e.Activity = scanned.Activity
 
-	status := diagnosis.ReviseGroup(scanned.Status, diagnosis.GroupNews{
+	status := diagnosis.ReviseGroup(diagnosis.StatusOf(scanned.Status), diagnosis.GroupNews{
 		Pause:      extentOf(e.pauses),
 		IsCaughtUp: isKnown && total == 0,
 		Members:    membersOf(e.State, e.Type, e.Activity),
 	})
 	e.Status = status.String()
-	if status == tracing.StatusPaused {
+	if status == diagnosis.StatusPaused {
 		e.StatusSince = e.pauses[0].Since
-	} else if status > tracing.StatusPaused {
+	} else if status > diagnosis.StatusPaused {
 		e.StatusSince = scanned.StatusSince
 	}
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // A committed offset may be outside the log: already deleted, or past the end. Consumers then start at the position set
@@ -53,7 +53,7 @@ func (r *Report) checkDeletedRecords(p *problems) {
 		"%s, but the log now starts at %s.", partitionName(o), formatThousands(o.Offset), formatThousands(*o.Start)))
 
 	atRisk := slices.DeleteFunc(expired, func(o *group.OffsetDescription) bool { return !r.maySubscribeTo(o.Topic) })
-	isTroubled := func(o *group.OffsetDescription) bool { return tracing.StatusOf(o.Status) > tracing.StatusMoving }
+	isTroubled := func(o *group.OffsetDescription) bool { return diagnosis.StatusOf(o.Status) > diagnosis.StatusMoving }
 	if slices.ContainsFunc(atRisk, isTroubled) {
 		// The advice for that trouble may be to start a consumer, so this step goes before all others.
 		worst := &(*p)[0]

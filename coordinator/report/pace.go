@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -21,9 +22,9 @@ func (r *Report) checkBacklog(p *problems) {
 		return cmp.Compare(totalLag(&a), totalLag(&b))
 	})
 
-	status := tracing.StatusOf(r.Status)
-	isBeingMeasured := status == tracing.StatusUnknown && r.State == "Stable"
-	isConsuming := status == tracing.StatusMoving || isBeingMeasured
+	status := diagnosis.StatusOf(r.Status)
+	isBeingMeasured := status == diagnosis.StatusUnknown && r.State == "Stable"
+	isConsuming := status == diagnosis.StatusMoving || isBeingMeasured
 	if !isConsuming || totalLag(&worst) == 0 {
 		return
 	}
@@ -70,14 +71,14 @@ func (r *Report) sharesItsMember(o *group.OffsetDescription) bool {
 	owner := r.ownerOf(o)
 	return slices.ContainsFunc(r.Offsets, func(other group.OffsetDescription) bool {
 		isOther := other.Topic != o.Topic || other.Partition != o.Partition
-		return isOther && other.Status != tracing.StatusIdle.String() && cmp.Or(r.ownerOf(&other), owner) == owner
+		return isOther && other.Status != diagnosis.StatusIdle.String() && cmp.Or(r.ownerOf(&other), owner) == owner
 	})
 }
 
 // lastRecordSummary explains a lag of one that does not count as a stall, or returns "".
 func (r *Report) lastRecordSummary() string {
 	all := slices.DeleteFunc(r.stuckWith(lag.LastRecord), func(o *group.OffsetDescription) bool {
-		return o.Status != tracing.StatusIdle.String()
+		return o.Status != diagnosis.StatusIdle.String()
 	})
 	if len(all) == 0 {
 		return ""

@@ -57,7 +57,7 @@ type Report struct {
 	Refusals []Refusal `json:"refusals"` // newest last; the sidecar that serves the report adds its own
 
 	// The worst status of any partition, when it began (if worse than moving), and a sentence that explains it.
-	Status      string    `json:"status"` // a tracing.Status, or empty if not known yet
+	Status      string    `json:"status"` // a diagnosis.Status, or empty if not known yet
 	StatusSince time.Time `json:"status_since,omitzero"`
 	StatusWhy   string    `json:"status_why,omitempty"`
 

@@ -19,7 +19,7 @@ func (r *Report) computeStatus() {
 	r.Status = status.String()
 	r.StatusSince = time.Time{}
 	r.StatusWhy = ""
-	if status == tracing.StatusUnknown {
+	if status == diagnosis.StatusUnknown {
 		return
 	}
 
@@ -40,7 +40,7 @@ func (r *Report) computeStatus() {
 }
 
 // revisePartitions updates the status of each partition, and returns the group's.
-func (r *Report) revisePartitions() tracing.Status {
+func (r *Report) revisePartitions() diagnosis.Status {
 	seeking := lag.Seeking(r.control().Seeks)
 	lastRecords := r.stuckWith(lag.LastRecord)
 	members := membersOf(r.State, r.ProtocolType, r.Activity)
@@ -50,7 +50,7 @@ func (r *Report) revisePartitions() tracing.Status {
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
 		pause := r.pauseOf(o)
-		status := diagnosis.Revise(tracing.StatusOf(o.Status), diagnosis.News{
+		status := diagnosis.Revise(diagnosis.StatusOf(o.Status), diagnosis.News{
 			Paused:  pause != nil,
 			Seeking: seeking[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}],
 			Left:    leftToRead(o, slices.Contains(lastRecords, o)),
@@ -60,14 +60,14 @@ func (r *Report) revisePartitions() tracing.Status {
 		o.Status = status.String()
 		if pause != nil {
 			o.StatusSince = pause.Since
-		} else if status <= tracing.StatusMoving {
+		} else if status <= diagnosis.StatusMoving {
 			o.StatusSince = time.Time{}
 		}
 		worst.Add(status, totalLag(o) > 0 || hasNoOffsets)
 	}
 
 	if r.isPaused() {
-		worst.Add(tracing.StatusPaused, false)
+		worst.Add(diagnosis.StatusPaused, false)
 	}
 	return worst.Status()
 }
@@ -109,7 +109,7 @@ func isCrashing(activity *tracing.GroupActivity) bool {
 }
 
 // partitionsWithStatus returns the partitions that have a status, highest lag first.
-func (r *Report) partitionsWithStatus(status tracing.Status) (all []*group.OffsetDescription) {
+func (r *Report) partitionsWithStatus(status diagnosis.Status) (all []*group.OffsetDescription) {
 	for i := range r.Offsets {
 		if r.Offsets[i].Status == status.String() {
 			all = append(all, &r.Offsets[i])
@@ -129,7 +129,7 @@ func totalLag(all ...*group.OffsetDescription) (sum int64) {
 }
 
 // statusReason explains a status in one sentence, using the first of the partitions as the example.
-func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescription) string {
+func (r *Report) statusReason(status diagnosis.Status, all []*group.OffsetDescription) string {
 	first := all[0]
 	name := partitionName(first)
 	owner := r.ownerOf(first)
@@ -141,12 +141,12 @@ func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescript
 		name, formatThousands(first.Offset), r.formatSince(first.StatusSince), unreadRecords(first))
 	neverCommitted := name + " has records but no consumer, and its previous consumers never committed an offset"
 	switch status {
-	case tracing.StatusStalled:
+	case diagnosis.StatusStalled:
 		if owner == nil {
 			return stuck + others
 		}
 		return stuck + "; it is assigned to " + owner.String() + others
-	case tracing.StatusUnread:
+	case diagnosis.StatusUnread:
 		switch {
 		case len(r.Members) > 0 && (owner != nil || r.State != "Stable") && first.Offset >= 0:
 			return stuck + others // a member may be about to read it
@@ -157,7 +157,7 @@ func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescript
 		}
 		return fmt.Sprintf("the group has %s in %s, but it has no members and has not committed for %s",
 			unreadRecords(all...), phrase.Quantity(len(all), "partition"), r.formatSince(lastCommit(all)))
-	case tracing.StatusUncommitted:
+	case diagnosis.StatusUncommitted:
 		if len(r.Members) == 0 && first.Offset < 0 {
 			return neverCommitted + others
 		}
@@ -172,19 +172,19 @@ func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescript
 		}
 		return fmt.Sprintf("%s has records and has been assigned to %s for %s, but no offset was ever committed%s",
 			name, who, r.formatSince(first.StatusSince), others)
-	case tracing.StatusBehind:
+	case diagnosis.StatusBehind:
 		text := "records arrive in " + name + " faster than the group consumes them: it has " + unreadRecords(first)
 		if first.Behind != nil {
 			text += ", the oldest written " + formatSeconds(*first.Behind) + " ago"
 		}
 		return text + others
-	case tracing.StatusPaused:
+	case diagnosis.StatusPaused:
 		text := fmt.Sprintf("the pause covers %d of %s", len(all), phrase.Quantity(len(r.Offsets), "partition"))
 		if totalLag(all...) > 0 {
 			text += ", with " + unreadRecords(all...)
 		}
 		return text
-	case tracing.StatusMoving:
+	case diagnosis.StatusMoving:
 		if totalLag(all...) == 0 {
 			return "the group reads records as they arrive"
 		}
@@ -207,25 +207,25 @@ func lastCommit(all []*group.OffsetDescription) (last time.Time) {
 
 // checkStatus reports the worst status of the partitions, if it is a problem other than a stall.
 func (r *Report) checkStatus(p *problems) {
-	status, evidence := tracing.StatusOf(r.Status), "At present, "+r.StatusWhy+"."
+	status, evidence := diagnosis.StatusOf(r.Status), "At present, "+r.StatusWhy+"."
 	all, verdict := r.partitionsWithStatus(status), ""
 	switch {
-	case status == tracing.StatusUnread:
+	case status == diagnosis.StatusUnread:
 		verdict = "The group is unhealthy: it is not consuming %d of %s."
-	case status == tracing.StatusUncommitted && all[0].Offset < 0:
+	case status == diagnosis.StatusUncommitted && all[0].Offset < 0:
 		verdict = "The group is unhealthy: it has never committed an offset for %d of %s."
-	case status == tracing.StatusUncommitted && r.Direct:
+	case status == diagnosis.StatusUncommitted && r.Direct:
 		r.reportNoAdvance(all, p)
 		return
-	case status == tracing.StatusUncommitted:
+	case status == diagnosis.StatusUncommitted:
 		verdict = "The group's progress in %d of %s is not known yet, because its members have committed none."
-	case status == tracing.StatusBehind && len(all) > len(r.stuckWith(lag.OpenTransaction)):
+	case status == diagnosis.StatusBehind && len(all) > len(r.stuckWith(lag.OpenTransaction)):
 		verdict, evidence = "The group is too slow: it is falling behind on %d of %s.", ""
 	default:
 		return
 	}
 	summary := fmt.Sprintf(verdict, len(all), phrase.Quantity(len(r.Offsets), "partition"))
-	if status == tracing.StatusBehind {
+	if status == diagnosis.StatusBehind {
 		summary += " " + r.paceSummary(all[0])
 	}
 	r.adviseOnStatus(p.add(summary))
@@ -235,11 +235,11 @@ func (r *Report) checkStatus(p *problems) {
 // adviseOnStatus adds advice for partitions that are unread, uncommitted or falling behind.
 func (r *Report) adviseOnStatus(add adviceFunc) {
 	failing, _ := r.failingPartitions() // checkFailures has advice for them
-	unread := r.partitionsWithStatus(tracing.StatusUnread)
+	unread := r.partitionsWithStatus(diagnosis.StatusUnread)
 	if len(unread) > 0 && (!slices.Contains(failing, unread[0]) || r.emptiedByPollTimeout()) {
 		r.adviseOnUnread(unread[0], add)
 	}
-	uncommitted := r.partitionsWithStatus(tracing.StatusUncommitted)
+	uncommitted := r.partitionsWithStatus(diagnosis.StatusUncommitted)
 	if len(uncommitted) > 0 && !r.hadPollTimeout() && !r.hasRejectedCommit(uncommitted[0]) {
 		who := "the member"
 		if owner := r.ownerOf(uncommitted[0]); owner != nil {
@@ -251,7 +251,7 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 				"otherwise every restart falls back to auto.offset.reset", who)
 		}
 	}
-	behind := r.partitionsWithStatus(tracing.StatusBehind)
+	behind := r.partitionsWithStatus(diagnosis.StatusBehind)
 	if len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() {
 		if r.sharesItsMember(behind[0]) {
 			add("add consumers (the group has %d for %s), or process each record faster",

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -111,16 +112,16 @@ func TestListAfterFailoverRanksBacklogsAboveHealthyGroups(t *testing.T) {
 	now := time.Date(2030, 1, 2, 15, 4, 5, 0, time.UTC)
 	list := &List{ActiveSince: now.Add(-20 * time.Second)}
 	scanned := &tracing.Groups{}
-	add := func(name string, status tracing.Status, records int64, seconds float64) {
+	add := func(name string, status diagnosis.Status, records int64, seconds float64) {
 		topics := []tracing.GroupTopic{{LagKnown: true, Lag: records, SecondsMax: seconds}}
-		scanned.Groups = append(scanned.Groups, tracing.Group{Name: name, Status: status, Topics: topics})
+		scanned.Groups = append(scanned.Groups, tracing.Group{Name: name, Status: status.String(), Topics: topics})
 		list.Groups = append(list.Groups, GroupSummary{Summary: group.Summary{Group: name}})
 	}
-	add("busy", tracing.StatusMoving, 90_000, 2)
-	add("far", tracing.StatusUnknown, 3000, 300)
-	add("further", tracing.StatusUnknown, 6600, 660)
-	add("new", tracing.StatusUnknown, 5, 1)
-	add("slow", tracing.StatusBehind, 10, 40)
+	add("busy", diagnosis.StatusMoving, 90_000, 2)
+	add("far", diagnosis.StatusUnknown, 3000, 300)
+	add("further", diagnosis.StatusUnknown, 6600, 660)
+	add("new", diagnosis.StatusUnknown, 5, 1)
+	add("slow", diagnosis.StatusBehind, 10, 40)
 
 	list.addScan(scanned, now)
 	slices.SortFunc(list.Groups, func(a, b GroupSummary) int { return WorstFirst(&a, &b) })

@@ -37,7 +37,7 @@ var prohibitions = []struct{ rule, packages, except, imports string }{
 	{
 		rule:     "the rules for a group's status make no requests",
 		packages: "./coordinator/lag/diagnosis",
-		imports:  "context os/... sync/... math/rand/... github.com/twmb/... ./coordinator/...",
+		imports:  "context os/... sync/... math/rand/... github.com/twmb/... ./coordinator/... ./tracing",
 	},
 	{
 		rule:     "the coordinator and the parsers open no sockets",

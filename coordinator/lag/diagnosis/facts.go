@@ -144,7 +144,7 @@ func (f *Facts) rememberWait(seen *Observation, hasNewOwner bool) {
 func (f *Facts) rememberMove(seen *Observation) {
 	isFirstCommit := f.Position.Offset < 0
 	isRewind := seen.Offset < f.Position.Offset
-	endsTrouble := f.Trouble.WasOverdue || f.Trouble.Alarm != unknown
+	endsTrouble := f.Trouble.WasOverdue || f.Trouble.Alarm != StatusUnknown
 	switch {
 	case isFirstCommit && f.Trouble.IsQueued:
 		f.Trend.restart(seen, f.Trend.Direction)
@@ -186,13 +186,13 @@ func (f *Facts) RememberVerdict(seen *Observation, s *Situation, verdict Verdict
 	f.Trouble.IsQueued = verdict.Rule == Queued
 	f.Trouble.WasOverdue = f.Trouble.WasOverdue || verdict.IsOverdue()
 
-	f.Trouble.Alarm = unknown
-	if verdict.Status >= uncommitted {
+	f.Trouble.Alarm = StatusUnknown
+	if verdict.Status >= StatusUncommitted {
 		f.Trouble.Alarm = verdict.Status
 	}
 
 	switch {
-	case verdict.Status == idle && s.Owner == None:
+	case verdict.Status == StatusIdle && s.Owner == None:
 		// Nothing suggests that anyone will read the next record.
 		f.Trend.restart(seen, Unmeasured)
 	case verdict.Rule == CaughtUp:
@@ -201,7 +201,7 @@ func (f *Facts) RememberVerdict(seen *Observation, s *Situation, verdict Verdict
 		f.Trend.restart(seen, s.Pace)
 	case verdict.Rule == Queued:
 		f.Trend.Direction = s.Pace
-	case verdict.Status == unknown, f.Trouble.Alarm != unknown:
+	case verdict.Status == StatusUnknown, f.Trouble.Alarm != StatusUnknown:
 		f.Trend.Direction = Unmeasured
 	}
 }
@@ -212,9 +212,9 @@ func (v Verdict) IsOverdue() bool { return v.Rule == Overdue || v.Rule == Stalle
 // StartOf returns when a status began that the partition has reached now. An alarm dates from its cause.
 func (f *Facts) StartOf(status Status, now Time) Time {
 	switch status {
-	case uncommitted:
+	case StatusUncommitted:
 		return cmp.Or(f.Owner.Since, now)
-	case unread, stalled:
+	case StatusUnread, StatusStalled:
 		return cmp.Or(f.Records.WaitingSince, f.Records.StuckSince, f.Owner.GoneSince, now)
 	}
 	return now

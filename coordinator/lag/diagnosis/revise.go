@@ -36,24 +36,24 @@ func Revise(scanned Status, news News) Status {
 }
 
 func reviseForRecords(scanned Status, news News) Status {
-	wasWithheld := scanned == paused || news.Seeking
+	wasWithheld := scanned == StatusPaused || news.Seeking
 	hasLag := news.Left == RecordsLeft || news.Left == NothingReadable
 
 	switch {
 	case news.Paused:
-		return paused
-	case news.Left == NothingLeft && scanned == moving:
-		return moving
+		return StatusPaused
+	case news.Left == NothingLeft && scanned == StatusMoving:
+		return StatusMoving
 	case news.Left == NothingLeft:
-		return idle
+		return StatusIdle
 	case wasWithheld && hasLag:
-		return moving
+		return StatusMoving
 	case wasWithheld:
-		return unknown
-	case scanned == idle && news.Left == RecordsLeft:
-		return moving
-	case scanned == idle && news.Left == UnknownLeft:
-		return unknown
+		return StatusUnknown
+	case scanned == StatusIdle && news.Left == RecordsLeft:
+		return StatusMoving
+	case scanned == StatusIdle && news.Left == UnknownLeft:
+		return StatusUnknown
 	}
 	return scanned
 }
@@ -63,12 +63,12 @@ func reviseForMembers(status Status, members Members, isCaughtUp bool) Status {
 	switch {
 	case members == MayBeRunning:
 		return status
-	case status == stalled && members == AllLeft:
-		return unread
-	case status == moving && isCaughtUp:
-		return idle
-	case status == moving:
-		return unknown
+	case status == StatusStalled && members == AllLeft:
+		return StatusUnread
+	case status == StatusMoving && isCaughtUp:
+		return StatusIdle
+	case status == StatusMoving:
+		return StatusUnknown
 	}
 	return status
 }
@@ -96,11 +96,11 @@ func ReviseGroup(scanned Status, news GroupNews) Status {
 	status := scanned
 	switch {
 	case news.Pause == FullyPaused:
-		status = paused
+		status = StatusPaused
 	case news.Pause == PartlyPaused:
-		status = max(scanned, paused)
-	case news.Pause == NotPaused && scanned == paused:
-		status = moving
+		status = max(scanned, StatusPaused)
+	case news.Pause == NotPaused && scanned == StatusPaused:
+		status = StatusMoving
 	}
 	return reviseForMembers(status, news.Members, news.IsCaughtUp)
 }
@@ -108,10 +108,10 @@ func ReviseGroup(scanned Status, news GroupNews) Status {
 // ReviseAdvanced returns the status of a partition whose offset has advanced since the last scan.
 func ReviseAdvanced(scanned Status) Status {
 	switch scanned {
-	case idle, moving:
-		return moving
-	case behind:
-		return behind
+	case StatusIdle, StatusMoving:
+		return StatusMoving
+	case StatusBehind:
+		return StatusBehind
 	}
-	return unknown
+	return StatusUnknown
 }

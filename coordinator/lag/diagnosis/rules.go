@@ -1,21 +1,5 @@
 package diagnosis
 
-import "github.com/offset-sidecar/offset-sidecar/tracing"
-
-// Status is the status of a partition or a group.
-type Status = tracing.Status
-
-const (
-	unknown     = tracing.StatusUnknown
-	idle        = tracing.StatusIdle
-	moving      = tracing.StatusMoving
-	paused      = tracing.StatusPaused
-	behind      = tracing.StatusBehind
-	uncommitted = tracing.StatusUncommitted
-	unread      = tracing.StatusUnread
-	stalled     = tracing.StatusStalled
-)
-
 // Rule identifies one of the [Rules].
 type Rule uint8
 
@@ -63,7 +47,7 @@ var Rules = [...]struct {
 		Name:     "Paused",
 		Sentence: "If an operator has paused the partition, it is `paused`.",
 		applies:  func(s *Situation) bool { return s.Paused },
-		status:   always(paused),
+		status:   always(StatusPaused),
 	},
 
 	CaughtUp: {
@@ -76,9 +60,9 @@ var Rules = [...]struct {
 		},
 		status: func(s *Situation) Status {
 			if s.ConsumedRecently {
-				return moving
+				return StatusMoving
 			}
-			return idle
+			return StatusIdle
 		},
 	},
 
@@ -86,14 +70,14 @@ var Rules = [...]struct {
 		Name:     "Seeking",
 		Sentence: "If a live seek is under way, it is `moving`.",
 		applies:  func(s *Situation) bool { return s.Seeking },
-		status:   always(moving),
+		status:   always(StatusMoving),
 	},
 
 	Transaction: {
 		Name:     "Transaction",
 		Sentence: "If a reader's next record has been in an open transaction for 30 s, it is `behind`.",
 		applies:  func(s *Situation) bool { return s.Next == InTransaction && s.hasReader() },
-		status:   always(behind),
+		status:   always(StatusBehind),
 	},
 
 	Moved: {
@@ -107,7 +91,7 @@ var Rules = [...]struct {
 		Name:     "Crash loop",
 		Sentence: "If it is in a crash loop and has been stuck for 60 s, it is `stalled`.",
 		applies:  func(s *Situation) bool { return s.isCrashLoop() && s.Stuck >= s.Stall },
-		status:   always(stalled),
+		status:   always(StatusStalled),
 	},
 
 	Queued: {
@@ -124,17 +108,17 @@ var Rules = [...]struct {
 			"`stalled` stands, it is `stalled`.",
 		applies: func(s *Situation) bool {
 			isVeryLate := s.isLate() && s.Wait >= s.Stall
-			isAlarming := isVeryLate || s.Alarm == stalled
+			isAlarming := isVeryLate || s.Alarm == StatusStalled
 			return s.Owner == Proven && s.Next == Readable && isAlarming
 		},
-		status: always(stalled),
+		status: always(StatusStalled),
 	},
 
 	Overdue: {
 		Name:     "Overdue",
 		Sentence: "If a proven owner has a readable record and is late, it is `not known yet`, but `explain` warns.",
 		applies:  func(s *Situation) bool { return s.Owner == Proven && s.Next == Readable && s.isLate() },
-		status:   always(unknown),
+		status:   always(StatusUnknown),
 	},
 
 	Uncommitted: {
@@ -144,23 +128,23 @@ var Rules = [...]struct {
 		applies: func(s *Situation) bool {
 			hasWork := s.Next == Readable || s.Next == NoOffset
 			isVeryLate := s.isLate() && s.Wait >= s.Window
-			isAlarming := isVeryLate || s.Alarm == uncommitted
+			isAlarming := isVeryLate || s.Alarm == StatusUncommitted
 			return s.Owner == Unproven && hasWork && isAlarming
 		},
-		status: always(uncommitted),
+		status: always(StatusUncommitted),
 	},
 
 	Unread: {
 		Name:     "Unread",
 		Sentence: "If it has had no owner for 100 s, has been stuck for 100 s and is late, it is `unread`.",
 		applies:  func(s *Situation) bool { return s.Unowned >= s.Window && s.Stuck >= s.Window && s.isLate() },
-		status:   always(unread),
+		status:   always(StatusUnread),
 	},
 
 	OwnerGone: {
 		Name:     "Owner gone",
 		Sentence: "If it has no owner and an alarm stands, it keeps that status.",
-		applies:  func(s *Situation) bool { return s.Owner == None && s.Alarm != unknown },
+		applies:  func(s *Situation) bool { return s.Owner == None && s.Alarm != StatusUnknown },
 		status:   func(s *Situation) Status { return s.Alarm },
 	},
 
@@ -175,7 +159,7 @@ var Rules = [...]struct {
 		Name:     "No evidence",
 		Sentence: "Otherwise it is `not known yet`.",
 		applies:  func(*Situation) bool { return true },
-		status:   always(unknown),
+		status:   always(StatusUnknown),
 	},
 }
 

@@ -1,10 +1,6 @@
 package diagnosis
 
-import (
-	"time"
-
-	"github.com/offset-sidecar/offset-sidecar/tracing"
-)
+import "time"
 
 const (
 	// maxTrendSpan is the time after which a group that has not lost ground is keeping up.
@@ -25,15 +21,12 @@ const (
 )
 
 func (d Direction) status() Status {
-	return [...]Status{Unmeasured: unknown, KeepingUp: moving, FallingBehind: behind}[d]
+	return [...]Status{Unmeasured: StatusUnknown, KeepingUp: StatusMoving, FallingBehind: StatusBehind}[d]
 }
 
-// PaceOf returns the direction of a group with these rates, which may be nil.
-func PaceOf(rates *tracing.Rates) Direction {
-	switch {
-	case rates == nil:
-		return Unmeasured
-	case rates.Consumed < minPace*rates.Produced:
+// PaceOf returns the direction of a group, given the rates at which records are consumed and produced.
+func PaceOf(consumed, produced float64) Direction {
+	if consumed < minPace*produced {
 		return FallingBehind
 	}
 	return KeepingUp

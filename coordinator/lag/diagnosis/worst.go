@@ -9,15 +9,15 @@ type Worst struct {
 // Add adds a partition. isLagging means that it has lag, or that the group has no offsets at all.
 func (w *Worst) Add(status Status, isLagging bool) {
 	w.status = max(w.status, status)
-	if isLagging && status == unknown {
+	if isLagging && status == StatusUnknown {
 		w.isUndecided = true
 	}
 }
 
 // Status returns the worst status. A group is not idle or moving while a lagging partition has no status.
 func (w *Worst) Status() Status {
-	if w.isUndecided && w.status <= moving {
-		return unknown
+	if w.isUndecided && w.status <= StatusMoving {
+		return StatusUnknown
 	}
 	return w.status
 }

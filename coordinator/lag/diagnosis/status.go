@@ -1,4 +1,4 @@
-package tracing
+package diagnosis
 
 import "slices"
 
@@ -18,16 +18,16 @@ const (
 	StatusStalled                   // assigned and has records, but the offset does not advance
 )
 
+// statusNames are part of the JSON output. Package tracing gives each a value in offset_sidecar_group_status.
 var statusNames = [...]string{"", "idle", "moving", "paused", "behind", "uncommitted", "unread", "stalled"}
-
-// statusNumbers are the values of offset_sidecar_group_status. Alert rules compare them with >=, so paused is lowest.
-var statusNumbers = [...]float64{
-	StatusPaused: 0, StatusIdle: 1, StatusMoving: 2, StatusBehind: 3, StatusUncommitted: 4, StatusUnread: 5,
-	StatusStalled: 6,
-}
 
 // String returns the name used in all output, or "" for StatusUnknown.
 func (s Status) String() string { return statusNames[s] }
 
 // StatusOf returns the Status with the given name, or StatusUnknown.
-func StatusOf(word string) Status { return Status(max(0, slices.Index(statusNames[:], word))) }
+func StatusOf(name string) Status {
+	if i := slices.Index(statusNames[:], name); i >= 0 {
+		return Status(i)
+	}
+	return StatusUnknown
+}
