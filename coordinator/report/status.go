@@ -51,10 +51,10 @@ func (r *Report) revisePartitions() diagnosis.Status {
 		o := &r.Offsets[i]
 		pause := r.pauseOf(o)
 		status := diagnosis.Revise(diagnosis.StatusOf(o.Status), diagnosis.News{
-			Paused:  pause != nil,
-			Seeking: seeking[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}],
-			Left:    leftToRead(o, slices.Contains(lastRecords, o)),
-			Members: members,
+			Paused:    pause != nil,
+			Seeking:   seeking[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}],
+			Remaining: leftToRead(o, slices.Contains(lastRecords, o)),
+			Members:   members,
 		})
 
 		o.Status = status.String()
@@ -73,23 +73,23 @@ func (r *Report) revisePartitions() diagnosis.Status {
 }
 
 // leftToRead describes a partition's current lag.
-func leftToRead(o *group.OffsetDescription, isAtLastRecord bool) diagnosis.Left {
+func leftToRead(o *group.OffsetDescription, isAtLastRecord bool) diagnosis.Remaining {
 	isEmptyLog := o.Offset < 0 && o.End != nil && *o.End == 0
 	hasGrown := o.End != nil && *o.End > o.NothingUntil
 
 	switch {
 	case isEmptyLog:
-		return diagnosis.NothingLeft
+		return diagnosis.NoLag
 	case o.Lag == nil && o.Offset < 0 && !hasGrown:
 		return diagnosis.NothingArrived
 	case o.Lag == nil:
-		return diagnosis.UnknownLeft
+		return diagnosis.UnknownLag
 	case *o.Lag == 0:
-		return diagnosis.NothingLeft
+		return diagnosis.NoLag
 	case o.NothingUntil != 0, isAtLastRecord:
 		return diagnosis.NothingReadable
 	}
-	return diagnosis.RecordsLeft
+	return diagnosis.RecordsRemain
 }
 
 // membersOf returns whether a group's consumers have left. A group of manually assigned consumers is always Empty, and

@@ -2,22 +2,22 @@ package diagnosis
 
 // News is what a report knows about a partition that may have changed since the last scan.
 type News struct {
-	Paused  bool
-	Seeking bool
-	Left    Left
-	Members Members
+	Paused    bool
+	Seeking   bool
+	Remaining Remaining
+	Members   Members
 }
 
-// Left is what a partition has left to read, according to its current offsets.
-type Left uint8
+// Remaining is what a partition has left to read, according to its current offsets.
+type Remaining uint8
 
-// The values of Left.
+// The values of Remaining.
 const (
-	UnknownLeft     Left = iota // its lag is unknown
-	NothingLeft                 // it has no lag
-	NothingArrived              // it has no offset, and no record is known to have arrived since the scan
-	NothingReadable             // it has lag, but the scan found only markers or a last record there
-	RecordsLeft
+	UnknownLag Remaining = iota
+	NoLag
+	NothingArrived  // it has no offset, and no record is known to have arrived since the scan
+	NothingReadable // it has lag, but the scan found only markers or a last record there
+	RecordsRemain
 )
 
 // Members is whether a group's consumers have left.
@@ -32,27 +32,27 @@ const (
 
 // Revise returns a partition's status in a report, given that of the last scan. It raises no alarm of its own.
 func Revise(scanned Status, news News) Status {
-	return reviseForMembers(reviseForRecords(scanned, news), news.Members, news.Left == NothingLeft)
+	return reviseForMembers(reviseForRecords(scanned, news), news.Members, news.Remaining == NoLag)
 }
 
 func reviseForRecords(scanned Status, news News) Status {
 	wasWithheld := scanned == StatusPaused || news.Seeking
-	hasLag := news.Left == RecordsLeft || news.Left == NothingReadable
+	hasLag := news.Remaining == RecordsRemain || news.Remaining == NothingReadable
 
 	switch {
 	case news.Paused:
 		return StatusPaused
-	case news.Left == NothingLeft && scanned == StatusMoving:
+	case news.Remaining == NoLag && scanned == StatusMoving:
 		return StatusMoving
-	case news.Left == NothingLeft:
+	case news.Remaining == NoLag:
 		return StatusIdle
 	case wasWithheld && hasLag:
 		return StatusMoving
 	case wasWithheld:
 		return StatusUnknown
-	case scanned == StatusIdle && news.Left == RecordsLeft:
+	case scanned == StatusIdle && news.Remaining == RecordsRemain:
 		return StatusMoving
-	case scanned == StatusIdle && news.Left == UnknownLeft:
+	case scanned == StatusIdle && news.Remaining == UnknownLag:
 		return StatusUnknown
 	}
 	return scanned
