@@ -93,11 +93,10 @@ func (r *Report) checkPauses(p *problems) {
 		add("the pause removed %s for not responding: restart any that still hangs", memberNames(removed))
 	}
 	if pauses[len(pauses)-1].Partition != group.AllPartitions {
-		add("if the pause is for a bad record, check that it is no longer ahead: 'offset-sidecar groups peek %s'",
-			phrase.GroupArgs(r.Group))
+		add("if the pause is for a bad record, check that it is no longer ahead: '%s %s'",
+			r.groupsCommand("peek"), phrase.GroupArgs(r.Group))
 	}
-	add("to end the pause now, run 'offset-sidecar groups resume %s --execute'",
-		phrase.ShellQuote(r.Group))
+	add("to end the pause now, run '%s %s --execute'", r.groupsCommand("resume"), phrase.ShellQuote(r.Group))
 }
 
 // removedSince returns the members that a pause or resume has removed after then.

@@ -2,7 +2,6 @@ package report
 
 import (
 	"fmt"
-	"regexp"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -226,21 +225,9 @@ func (r *Report) formatLag() string {
 func (r *Report) peekCommand(suspects []*group.OffsetDescription) string {
 	const maxNamed = 5
 
-	command := "offset-sidecar groups peek"
+	command := r.groupsCommand("peek")
 	if r.Direct {
 		command += topicFlags(suspects[:min(len(suspects), maxNamed)])
 	}
 	return command + " " + phrase.GroupArgs(r.Group)
-}
-
-// advisedCommand matches the start of a command in a piece of advice.
-var advisedCommand = regexp.MustCompile(`'offset-sidecar groups [a-z]+`)
-
-// AddFlags adds flags, each after a space, to every command in the advice.
-func (e *Explanation) AddFlags(flags string) {
-	for _, steps := range [][]string{e.NextSteps, e.Advice} {
-		for i, step := range steps {
-			steps[i] = advisedCommand.ReplaceAllStringFunc(step, func(command string) string { return command + flags })
-		}
-	}
 }

@@ -250,8 +250,8 @@ func (r *Report) adviseOnBadRecord(suspects []*group.OffsetDescription, add advi
 	}
 	if r.followsLiveSeeks() && r.Protocol != quirks.StreamsAssignor {
 		add("pause its partition, which loses nothing; if its consumer hangs, restart it meanwhile: "+
-			"'offset-sidecar groups pause --topic %s --execute %s'", topic, id)
+			"'%s --topic %s --execute %s'", r.groupsCommand("pause"), topic, id)
 	}
 	add("if it can never be processed, %spreview a skip to the offset after it: "+
-		"'offset-sidecar groups seek --topic %s --to OFFSET%s %s'", stop, topic, live, id)
+		"'%s --topic %s --to OFFSET%s %s'", stop, r.groupsCommand("seek"), topic, live, id)
 }

@@ -88,7 +88,7 @@ func (r *Report) adviseOnMissing(add adviceFunc) {
 			"needed; if they exist, " + grant + "them"
 	}
 	if len(r.Members) == 0 {
-		text += "; if the group is no longer needed, delete it: 'offset-sidecar groups delete " +
+		text += "; if the group is no longer needed, delete it: '" + r.groupsCommand("delete") + " " +
 			phrase.ShellQuote(r.Group) + "'"
 	}
 	add("%s", text)

@@ -32,8 +32,8 @@ func (r *Report) checkOutOfRange(p *problems) {
 	add := p.add(fmt.Sprintf("The committed offset for %s is out of range: it is %s, but the log ends at %s.",
 		partitionName(o), formatThousands(o.Offset), formatThousands(*o.End)))
 	add("reset the group to a valid offset, or its consumers will fall back to auto.offset.reset: "+
-		"'offset-sidecar groups seek %s --topic %s:%d --to latest%s' (or --to earliest)",
-		phrase.ShellQuote(r.Group), o.Topic, o.Partition, r.liveFlag())
+		"'%s %s --topic %s:%d --to latest%s' (or --to earliest)",
+		r.groupsCommand("seek"), phrase.ShellQuote(r.Group), o.Topic, o.Partition, r.liveFlag())
 }
 
 // checkDeletedRecords reports offsets that are before their log's start.
@@ -74,8 +74,9 @@ func (r *Report) seekToStartAdvice(expired []*group.OffsetDescription) string {
 	}
 	return fmt.Sprintf("the offset of %s is before the start of its log, so a consumer with auto.offset.reset=latest "+
 		"will skip the remaining records too; to prevent that, first %srun "+
-		"'offset-sidecar groups seek%s --to earliest%s --execute %s'",
-		partitionName(expired[0]), stop, topicFlags(expired), r.liveFlag(), phrase.GroupArgs(r.Group))
+		"'%s%s --to earliest%s --execute %s'",
+		partitionName(expired[0]), stop,
+		r.groupsCommand("seek"), topicFlags(expired), r.liveFlag(), phrase.GroupArgs(r.Group))
 }
 
 // liveFlag returns the flag with which a seek moves the group's running consumers, after a space, or "".

@@ -28,7 +28,8 @@ func (r *Report) checkOverwrite(p *problems) {
 		}
 		p.add(fmt.Sprintf("The sidecars replaced upstream offsets that they have no record of writing, %s ago: %s.",
 			r.formatSince(e.At), phrase.ShortList(moves, ", ")))(
-			"to restore the upstream offsets, start with 'offset-sidecar groups undo %s %s'", flags, phrase.GroupArgs(r.Group))
+			"to restore the upstream offsets, start with '%s %s %s'",
+			r.groupsCommand("undo"), flags, phrase.GroupArgs(r.Group))
 	}
 }
 

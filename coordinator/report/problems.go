@@ -35,6 +35,11 @@ func (p *problems) add(summary string) adviceFunc {
 	}
 }
 
+// groupsCommand returns the start of a 'groups' subcommand, for advice.
+func (r *Report) groupsCommand(name string) string {
+	return "offset-sidecar groups " + name + r.AddressFlags
+}
+
 // findProblems runs all checks. Their order is the order of severity. impaired reports whether a problem may keep the
 // group from consuming.
 func (r *Report) findProblems() (p problems, impaired bool) {

@@ -71,6 +71,9 @@ type Report struct {
 	Rebalances  []group.Rebalance `json:"rebalances"`   // recent ones, newest last
 	Sidecars    string            `json:"sidecars"`     // cluster state, from the sidecar that serves the report
 
+	// AddressFlags are the flags, each after a space, that a command in the advice needs to reach the same cluster.
+	AddressFlags string `json:"-"`
+
 	// Direct is set if the report was built from a broker's responses. SidecarCluster is then the cluster that
 	// has claimed the group, if any, and Observation is the evidence for the status.
 	Direct         bool         `json:"direct,omitempty"`

@@ -304,8 +304,8 @@ func (r *Report) adviseOnMissingConsumers(o *group.OffsetDescription, add advice
 			"sidecar became active, so it does not know why")
 		add("if they have exited, " + start)
 	default:
-		add(start+", or delete the group if it is no longer needed: 'offset-sidecar groups delete %s'",
-			phrase.ShellQuote(r.Group))
+		add(start+", or delete the group if it is no longer needed: '%s %s'",
+			r.groupsCommand("delete"), phrase.ShellQuote(r.Group))
 	}
 }
 

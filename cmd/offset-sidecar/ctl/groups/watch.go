@@ -103,7 +103,9 @@ func (w *watch) explain(k *kafkaClient, ctx context.Context, c *subcommand.Invoc
 		return nil, errors.ErrUnsupported
 	}
 
-	r, err := observe.Explain(ctx, k.Kafka, c.Args[0], w.options())
+	options := w.options()
+	options.AddressFlags = remote.RepeatAddress(c)
+	r, err := observe.Explain(ctx, k.Kafka, c.Args[0], options)
 	if err != nil {
 		return nil, err
 	}
@@ -111,6 +113,5 @@ func (w *watch) explain(k *kafkaClient, ctx context.Context, c *subcommand.Invoc
 	if !r.Known {
 		return nil, k.unknownGroupError(ctx, r.Group)
 	}
-	r.AddFlags(remote.RepeatAddress(c))
 	return r, nil
 }

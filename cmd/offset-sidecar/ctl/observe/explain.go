@@ -59,6 +59,7 @@ func explain(ctx context.Context, cluster source, id string, options Options) (*
 	}
 
 	e.logs.warn(options.Messages, CompleteReports(e.results))
+	e.latest().AddressFlags = options.AddressFlags
 	e.latest().Explain()
 	return e.latest(), nil
 }

@@ -180,3 +180,21 @@ func TestListFindsACrashLoopBeforeTheFirstCommit(t *testing.T) {
 		}
 	})
 }
+
+func TestAdvisedCommandsNameTheAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		options := defaults
+		options.AddressFlags = " --bootstrap kafka:9092"
+		r, err := explain(t.Context(), world{age: hour, stuckAt: 5 * minute}.start(), "g", options)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		steps := strings.Join(r.NextSteps, "\n")
+		for _, name := range []string{"peek", "seek"} {
+			if want := "groups " + name + " --bootstrap kafka:9092 --topic"; !strings.Contains(steps, want) {
+				t.Errorf("want %q in:\n%s", want, steps)
+			}
+		}
+	})
+}

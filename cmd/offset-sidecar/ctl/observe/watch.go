@@ -24,6 +24,9 @@ const (
 
 // Options controls a watch.
 type Options struct {
+	// AddressFlags are added to the commands that Explain advises. See [report.Report.AddressFlags].
+	AddressFlags string
+
 	Limit time.Duration
 	// Insist makes Explain watch even if it has the history, should that be inconclusive.
 	Insist bool
