@@ -60,7 +60,8 @@ type Uncommitted struct {
 // Add counts a partition n times, unless it has no records.
 func (u *Uncommitted) Add(n int, records int64) {
 	if records > 0 {
-		u.Partitions, u.Records = u.Partitions+n, u.Records+int64(n)*records
+		u.Partitions += n
+		u.Records += int64(n) * records
 	}
 }
 

@@ -88,7 +88,11 @@ func (c *collector) setGRPCEndpoint(endpoint string) bool {
 	resolver, _, _ := strings.Cut(endpoint, ":")
 	isResolver := slices.Contains([]string{"dns", "passthrough", "unix", "unix-abstract"}, resolver)
 	if isResolver && strings.Contains(endpoint, "/") {
-		c.url, c.isGRPCTarget, c.insecure = endpoint, true, c.insecure || strings.HasPrefix(resolver, "unix")
+		c.url = endpoint
+		c.isGRPCTarget = true
+		if strings.HasPrefix(resolver, "unix") {
+			c.insecure = true
+		}
 		return true
 	}
 	if !strings.Contains(endpoint, ":") {

@@ -86,7 +86,9 @@ func (t *Tracer) Request(key int16, parent []byte, frequent, forced bool) *Span 
 	limit := int64(maxRequestSpans)
 	if !from.IsSampled() {
 		from = trace.SpanContext{} // do not refer to a parent that was never exported
-		forced = forced || frequent && !decided && rand.Float64() < t.config.FrequentRatio
+		if frequent && !forced && !decided {
+			forced = rand.Float64() < t.config.FrequentRatio
+		}
 		if !forced && (decided || frequent) {
 			return t.untraced
 		}

@@ -51,11 +51,21 @@ func (r *Report) followsLiveSeeks() bool {
 
 // removedByOperator reports whether a member left because a seek, pause or migration removed it.
 func (r *Report) removedByOperator(c *group.Cause, m *group.MemberName) bool {
-	isRemoved := func(other group.MemberName) bool { return other.ID == m.ID }
-	atOnce := func(e group.Event) bool { return e.At.Equal(c.At.Truncate(time.Millisecond)) } // Kafka Streams
+	if c.Why != group.Left {
+		return false
+	}
+
+	// A LeaveGroup request carries its reason only as text, so the sidecars' own reasons are constants.
 	hasOurReason := m.Reason == group.MigrationReason || m.Reason == group.LateForPauseReason
-	byCommand := slices.ContainsFunc(r.control().Removed, isRemoved) || slices.ContainsFunc(r.Events, atOnce)
-	return c.Why == group.Left && (hasOurReason || byCommand)
+	wasLateForSeek := slices.ContainsFunc(r.control().Removed, func(late group.MemberName) bool {
+		return late.ID == m.ID
+	})
+
+	// A command removes the members of a Kafka Streams group at once.
+	leftWithCommand := slices.ContainsFunc(r.Events, func(command group.Event) bool {
+		return command.At.Equal(c.At.Truncate(time.Millisecond))
+	})
+	return hasOurReason || wasLateForSeek || leftWithCommand
 }
 
 // checkPauses reports what is paused, and how to resume it.

@@ -43,20 +43,24 @@ func (r *Report) Explain() {
 	r.computeStatus()
 	r.pruneMissing()
 	r.Explanation = Explanation{NextSteps: []string{}, Notes: []string{}, Committers: []string{}, Advice: []string{}}
+
 	problems, impaired := r.findProblems()
 	r.Summary = r.summarize(problems)
 	status := diagnosis.StatusOf(r.Status)
 	r.StatusOutdated = impaired && (status == diagnosis.StatusMoving || status == diagnosis.StatusIdle)
+
 	r.Verdict, r.Evidence = cutSentence(r.Summary)
 	for i, p := range problems {
 		if verdict, evidence := cutSentence(p.summary); i == 0 {
-			r.Evidence, r.NextSteps = cmp.Or(evidence, p.evidence), append(r.NextSteps, p.advice...)
+			r.NextSteps = append(r.NextSteps, p.advice...)
+			r.Evidence = cmp.Or(evidence, p.evidence)
 			r.Evidence = strings.TrimSpace(r.Evidence + " " + LagNote(r.Activity))
 		} else {
 			r.Also = append(r.Also, verdict)
 		}
 		r.Advice = append(r.Advice, p.advice...)
 	}
+
 	for i := range r.Members {
 		r.Notes = append(r.Notes, r.memberNote(&r.Members[i]))
 	}
@@ -113,8 +117,9 @@ func (r *Report) stateSummary(healthy bool) string {
 		return ""
 	case r.Deleting:
 		return "The group has been deleted in the sidecars, but not yet in the upstream cluster."
-	case len(r.Refusals) > 0 && (!r.Known || r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0):
-		return "The group has no members or offsets in the sidecars." // it may exist: a rejected join creates a group
+	case len(r.Refusals) > 0 && r.isUnused():
+		// The group may exist all the same, because a rejected join creates one.
+		return "The group has no members or offsets in the sidecars."
 	case !r.Known:
 		return "There is no such group in the sidecars: they have no record of a member or a commit."
 	case r.State != "Stable" && r.Released && r.committedCount() > 0:
@@ -125,7 +130,9 @@ func (r *Report) stateSummary(healthy bool) string {
 	}
 	subject := "The group"
 	mayHaveBacklog := func(o group.OffsetDescription) bool {
-		return r.Status == "" || o.Status == "" && o.Offset < 0 && o.NothingUntil > 0
+		hasUncommittedRecords := o.Offset < 0 && o.NothingUntil > 0
+		isUndecided := o.Status == "" && hasUncommittedRecords
+		return r.Status == "" || isUndecided
 	}
 	if healthy && slices.ContainsFunc(r.Offsets, mayHaveBacklog) {
 		subject = "Whether the group keeps up is " + NotKnown + ". It"
@@ -134,6 +141,14 @@ func (r *Report) stateSummary(healthy bool) string {
 	}
 	return fmt.Sprintf("%s has %s and has been stable for %s.",
 		subject, phrase.Quantity(len(r.Members), "member"), r.formatSince(r.Since))
+}
+
+// isUnused reports whether the sidecars have no trace of a member or a commit of the group.
+func (r *Report) isUnused() bool {
+	if !r.Known {
+		return true
+	}
+	return r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0
 }
 
 // progressSummary describes the rebalance that the sidecars are running, or returns "" if there is none.
@@ -369,7 +384,10 @@ func (r *Report) memberNote(m *group.MemberDescription) string {
 	if slices.ContainsFunc(r.DirectMembers, func(direct group.MemberName) bool { return direct.ID == m.ID }) {
 		who += " (bypasses the sidecars)"
 	}
-	since, heard, assigned := r.formatSince(m.Since), r.formatSince(m.LastSeen), formatAssignment(m.Partitions)
+
+	since := r.formatSince(m.Since)
+	heard := r.formatSince(m.LastSeen)
+	assigned := formatAssignment(m.Partitions)
 	switch m.Activity {
 	case group.Waiting:
 		return fmt.Sprintf("%s joined %s ago and is waiting for the other members", who, since)

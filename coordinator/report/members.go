@@ -15,8 +15,14 @@ const slowPollThreshold = 10 * time.Second
 
 // delaysRebalance reports whether a member is alive but has been holding up a rebalance for too long.
 func (r *Report) delaysRebalance(m *group.MemberDescription) bool {
-	return (m.Activity == group.Awaited || m.Activity == group.Revoking) && m.LastSeen.After(m.Since) &&
-		r.ago(m.Since) >= slowPollThreshold && (m.Activity == group.Awaited || !r.missedHeartbeat(m))
+	isAliveButLate := m.LastSeen.After(m.Since) && r.ago(m.Since) >= slowPollThreshold
+	switch m.Activity {
+	case group.Awaited:
+		return isAliveButLate
+	case group.Revoking:
+		return isAliveButLate && !r.missedHeartbeat(m)
+	}
+	return false
 }
 
 // retriesCommit reports whether a member keeps committing to a missing partition. Java consumers do that instead of

@@ -28,7 +28,8 @@ type adviceFunc func(format string, args ...any)
 func (p *problems) add(summary string) adviceFunc {
 	i := slices.IndexFunc(*p, func(other problem) bool { return other.summary == summary })
 	if i < 0 {
-		i, *p = len(*p), append(*p, problem{summary: summary})
+		i = len(*p)
+		*p = append(*p, problem{summary: summary})
 	}
 	return func(format string, args ...any) {
 		(*p)[i].advice = append((*p)[i].advice, fmt.Sprintf(format, args...))

@@ -168,19 +168,26 @@ func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 	var add adviceFunc
 	explained := map[group.RejectReason]bool{}
 	if r.conflictSummary() != "" {
-		explained[group.RejectUpstreamMembers], explained[group.RejectGroupType] = r.Occupied, r.Refused != ""
+		explained[group.RejectUpstreamMembers] = r.Occupied
+		explained[group.RejectGroupType] = r.Refused != ""
 	} else if len(r.Members) > 0 {
 		explained[group.RejectUpstreamMembers] = true
 	}
 	for _, f := range slices.Backward(r.Refusals) {
-		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) || r.wasGrantedSince(f) || f.predatesSwitchToStreams(r.Reason) {
+		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) {
 			continue
 		}
+		isResolved := r.wasGrantedSince(f) || f.predatesSwitchToStreams(r.Reason)
+		if isResolved {
+			continue
+		}
+
+		explained[f.Reason] = true
 		if add == nil {
 			add = p.add(fmt.Sprintf("A request from %s was rejected %s, most recently %s ago: %s.",
 				f.Who(), formatTimes(f.Count), r.formatSince(f.At), f.Why))
 		}
-		if explained[f.Reason] = true; f.Hint != "" {
+		if f.Hint != "" {
 			add("%s was rejected (%s): %s", f.Who(), f.Error, f.Hint)
 		}
 	}

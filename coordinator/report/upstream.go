@@ -58,9 +58,12 @@ func (r *Report) describeUpstream(ctx context.Context, upstream api.Upstream) er
 	if err != nil {
 		return err
 	}
-	r.State, r.Known = found.State, found.State != DeadState
+	r.State = found.State
+	r.Known = found.State != DeadState
 	if r.Known {
-		r.Type, r.ProtocolType, r.Protocol = group.ClassicType, found.ProtocolType, found.Protocol
+		r.Type = group.ClassicType
+		r.ProtocolType = found.ProtocolType
+		r.Protocol = found.Protocol
 		migrating := r.describesUpstream() && !r.isUpstream()
 		for _, m := range found.Members {
 			// During a migration, placeholders are not listed as members. r.Awaits names another cluster's.
@@ -116,7 +119,7 @@ func (r *Report) findDirectMembers() {
 
 func (r *Report) addMember(id, client, host string, instance *string, partitions []group.TopicPartitions) {
 	m := group.MemberDescription{Activity: group.Consuming, Topics: []string{}, Partitions: partitions}
-	m.ID, m.Client, m.Host = id, client, strings.TrimPrefix(host, "/")
+	m.MemberName = group.MemberName{ID: id, Client: client, Host: strings.TrimPrefix(host, "/")}
 	if instance != nil {
 		m.Instance = *instance
 	}
@@ -134,7 +137,11 @@ func (r *Report) describeShare(ctx context.Context, upstream api.Upstream) error
 		if g.ErrorCode != 0 {
 			return kerr.ErrorForCode(g.ErrorCode)
 		}
-		r.Known, r.State, r.ProtocolType, r.Protocol, r.Reason = true, g.GroupState, "share", g.Assignor, ReasonShare
+		r.Known = true
+		r.State = g.GroupState
+		r.ProtocolType = "share"
+		r.Protocol = g.Assignor
+		r.Reason = ReasonShare
 		for _, m := range g.Members {
 			all := []group.TopicPartitions{}
 			for _, t := range m.Assignment.TopicPartitions {
@@ -158,7 +165,10 @@ func (r *Report) describeStreams(ctx context.Context, upstream api.Upstream) err
 		if g.ErrorCode != 0 {
 			return kerr.ErrorForCode(g.ErrorCode)
 		}
-		r.Known, r.State, r.ProtocolType, r.Reason = true, g.State, "streams", ReasonStreams
+		r.Known = true
+		r.State = g.State
+		r.ProtocolType = "streams"
+		r.Reason = ReasonStreams
 		topics := map[string][]string{}
 		if g.Topology != nil {
 			for _, s := range g.Topology.Subtopologies {
@@ -192,8 +202,12 @@ func (r *Report) describeConsumer(ctx context.Context, upstream api.Upstream) er
 		if g.ErrorCode != 0 {
 			return kerr.ErrorForCode(g.ErrorCode)
 		}
-		r.Known, r.State, r.ProtocolType, r.Protocol = true, g.State, "consumer", g.AssignorName
-		r.Type, r.Generation = group.ConsumerType, g.Epoch
+		r.Known = true
+		r.State = g.State
+		r.ProtocolType = "consumer"
+		r.Protocol = g.AssignorName
+		r.Type = group.ConsumerType
+		r.Generation = g.Epoch
 		for _, m := range g.Members {
 			all := []group.TopicPartitions{}
 			for _, t := range m.Assignment.TopicPartitions {
