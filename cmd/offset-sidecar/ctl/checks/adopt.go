@@ -295,8 +295,8 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 	case s.Transactional:
 		return true, "yes, but there is no need: the upstream cluster owns the group because it commits offsets in " +
 			"transactions, and its members can switch to the sidecars one at a time. " + TransactionalWarning
-	case len(s.Members) > 0 &&
-		(mode == ownership.Passthrough || mode == ownership.MirrorOffsets && s.Protocol == group.ConsumerType):
+	case len(s.Members) > 0 && mode == ownership.Passthrough,
+		len(s.Members) > 0 && mode == ownership.MirrorOffsets && s.Protocol == group.ConsumerType:
 		protocol := ""
 		if s.ProtocolDisabled {
 			protocol = ", each with group.protocol=classic"

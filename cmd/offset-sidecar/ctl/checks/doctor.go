@@ -235,8 +235,10 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 	var sasl []string
 	found := make([]identify.Identity, len(d.config.Upstream.Seeds))
 	for i, addr := range d.config.Upstream.Seeds {
-		if found[i] = identify.At(ctx, addr, d.config.Upstream.Security); found[i].Kafka {
-			reachable, sasl = append(reachable, addr), append(sasl, found[i].SASL...)
+		found[i] = identify.At(ctx, addr, d.config.Upstream.Security)
+		if found[i].Kafka {
+			reachable = append(reachable, addr)
+			sasl = append(sasl, found[i].SASL...)
 		}
 	}
 	for i, server := range found {
@@ -324,7 +326,9 @@ func (d *doctor) checkTopics(ctx context.Context) {
 func (d *doctor) checkTopicIDs(topics kadm.TopicDetails) {
 	missing := len(d.brokers.versions) > 0 && !d.brokers.topicIDs
 	for _, t := range topics {
-		missing = missing || t.Err == nil && t.ID == kadm.TopicID{}
+		if t.Err == nil && t.ID == (kadm.TopicID{}) {
+			missing = true
+		}
 	}
 	if missing {
 		d.warn("topics", "delete or reset the group's offsets when you recreate a topic",
@@ -420,18 +424,21 @@ func (d *doctor) checkDisk() {
 func (d *doctor) checkPorts() {
 	ours, free := []string{}, []string{}
 	check := func(flag, addr, network string, running string) {
-		if addr == "" || running != "" && settings.SameListener(running, addr) {
-			if addr != "" {
-				ours = append(ours, addr)
-			}
+		if addr == "" {
 			return
 		}
+		if running != "" && settings.SameListener(running, addr) {
+			ours = append(ours, addr)
+			return
+		}
+
+		isForPeers := flag == "--gossip" || flag == "--peer"
+		isOptional := isForPeers && len(d.config.Peers.Join) == 0 && !d.config.IsSet(strings.TrimPrefix(flag, "--"))
 		err := settings.CheckBind(network, addr)
 		switch {
 		case err == nil:
 			free = append(free, addr)
-		case errors.Is(err, syscall.EADDRINUSE) && len(d.config.Peers.Join) == 0 &&
-			!d.config.IsSet(strings.TrimPrefix(flag, "--")) && (flag == "--gossip" || flag == "--peer"):
+		case errors.Is(err, syscall.EADDRINUSE) && isOptional:
 			d.warn("ports", "set --gossip and --peer if other sidecars need to join this one",
 				"%s %s is in use, possibly by another sidecar; this sidecar would run standalone", flag, addr)
 		default:

@@ -101,12 +101,19 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context, listed kadm.ListedGro
 	var used []string
 	claimants := map[string]int{}
 	for _, name := range listed.Groups() {
+		if len(used) == maxProbedAddrs {
+			break
+		}
+
+		entry := listed[name]
 		mode := d.config.Mirror.Modes.Of(name)
-		if g := listed[name]; strings.HasPrefix(name, settings.InternalGroupPrefix) ||
-			g.State == "Empty" || g.State == "Dead" || g.ProtocolType != "consumer" ||
-			mode == ownership.Off || mode == ownership.Passthrough || relayed[name] || len(used) == maxProbedAddrs {
+		isInternal := strings.HasPrefix(name, settings.InternalGroupPrefix)
+		mayHaveConsumers := entry.ProtocolType == "consumer" && entry.State != "Empty" && entry.State != "Dead"
+		canConflict := mode != ownership.Off && mode != ownership.Passthrough && !relayed[name]
+		if isInternal || !mayHaveConsumers || !canConflict {
 			continue
 		}
+
 		members, err := d.kafka.Members(ctx, listed[name])
 		claims := remote.ClaimingClusters(members)
 		for _, cluster := range slices.Compact(claims) { // a group has two placeholders during a failover

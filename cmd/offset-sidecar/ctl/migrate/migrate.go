@@ -119,7 +119,9 @@ func (m *migration) follow(ctx context.Context) error {
 		origin, originName = remote.OwnerSidecars, "the sidecars"
 	}
 	out := newMigrationOutput(m.c)
-	reported, heldUpSince, hinted := map[string]string{}, time.Now(), false
+	reported := map[string]string{}
+	heldUpSince := time.Now()
+	hinted := false
 	for len(m.groups) > 0 {
 		for _, id := range slices.Sorted(slices.Values(m.groups)) {
 			if reported[id] == m.owners[id] {

@@ -66,10 +66,15 @@ func (m *migration) checkUnusedGroup(
 	if err == nil {
 		status, err = checks.Adoption(ctx, config, m.kafka, id)
 	}
-	switch {
-	case err != nil: // it may well have been used: during an outage, the list omits groups that upstream owns
+	if err != nil {
+		// The group may well have been used: during an outage, the list omits groups that upstream owns.
 		return "cannot check group " + id + " upstream: " + err.Error(), true
-	case !status.OK && (len(status.Members) > 0 || checks.IsUpstreamOnly(status.Protocol) || status.NotFound && complete):
+	}
+
+	isUnknownEverywhere := status.NotFound && complete
+	isCertain := len(status.Members) > 0 || checks.IsUpstreamOnly(status.Protocol) || isUnknownEverywhere
+	switch {
+	case !status.OK && isCertain:
 		return status.Verdict, false
 	case status.DescribeDenied: // the list omits it even if it has been used
 		return hiddenNotice(id), true

@@ -153,9 +153,14 @@ func (t *tableParser) valid() bool {
 
 func (t *tableParser) read(text string, separator rune) {
 	t.preambleErrs.path = t.errs.path
-	t.separator, text = separator, trimCells(text, separator)
-	t.in, t.lines = csv.NewReader(strings.NewReader(text)), strings.Split(text, "\n")
-	t.in.Comma, t.in.FieldsPerRecord, t.in.ReuseRecord = separator, -1, true
+	t.separator = separator
+	text = trimCells(text, separator)
+	t.lines = strings.Split(text, "\n")
+
+	t.in = csv.NewReader(strings.NewReader(text))
+	t.in.Comma = separator
+	t.in.FieldsPerRecord = -1
+	t.in.ReuseRecord = true
 	for {
 		cells, err := t.in.Read()
 		if err == io.EOF {
@@ -327,7 +332,9 @@ func (t *tableParser) parsePosition(cells []string) (p Position, err error) {
 	if err != nil {
 		return p, err
 	}
-	if p.Partition = int32(partition); layout == t.header && slices.Contains([]string{"", "-"}, text(offsetColumn)) {
+	p.Partition = int32(partition)
+
+	if layout == t.header && slices.Contains([]string{"", "-"}, text(offsetColumn)) {
 		p.Offset = uncommitted
 		return p, nil
 	}

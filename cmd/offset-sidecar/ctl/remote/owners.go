@@ -30,8 +30,10 @@ var ErrKafkaBroker = errors.New("a Kafka broker, not a sidecar")
 // IsKafkaRejection reports whether the error of a migration request comes from a Kafka broker rather than a sidecar.
 // Kafka 4 rejects the config name, and older versions the resource type.
 func IsKafkaRejection(err error, message string) bool {
-	return errors.Is(err, kerr.InvalidConfig) ||
-		errors.Is(err, kerr.InvalidRequest) && (message == "" || strings.Contains(message, kafkaUnknownResourceType))
+	if errors.Is(err, kerr.InvalidRequest) {
+		return message == "" || strings.Contains(message, kafkaUnknownResourceType)
+	}
+	return errors.Is(err, kerr.InvalidConfig)
 }
 
 // SidecarError is a Kafka error code with the sidecar's own message in place of the generic one.
