@@ -28,7 +28,7 @@ type Group struct {
 	State, ProtocolType, Protocol string
 	Members                       int
 	Commits                       uint32         // offsets committed since this sidecar became active
-	Unprotected                   bool           // a consumer that bypasses the sidecars could join the same group upstream
+	Unprotected                   bool           // a direct consumer could join the same group upstream
 	Node                          int32          // broker id reported as the group's coordinator; -1 if none
 	Status                        string         // the name of a diagnosis.Status; empty if not known yet
 	StatusSince                   time.Time      // when Status became worse than moving

@@ -16,45 +16,6 @@ func Command(p *subcommand.Program) *cli.Command {
 		slices.Concat(inspectCommands(p), changeCommands(p), transferCommands(p))...)
 }
 
-// transferCommands returns the subcommands that copy the offsets of many groups.
-func transferCommands(p *subcommand.Program) []*cli.Command {
-	patterns := &cli.StringSliceFlag{
-		Name:  "group",
-		Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated",
-	}
-	format := &cli.StringFlag{
-		Name: "format",
-		Usage: "output `FORMAT`: csv, which kafka-consumer-groups can read, or json, " +
-			"which includes commit metadata",
-		DefaultText: "json for FILE.json, otherwise csv",
-	}
-	inputFormat := &cli.StringFlag{
-		Name: "format",
-		Usage: "input `FORMAT`: csv (any table of group, topic, partition and offset, as written by " +
-			"Kafka's tools, rpk or a spreadsheet), json, or bytes (csv with names that are not UTF-8)",
-		DefaultText: "detected from the content",
-	}
-	file := &cli.StringFlag{Name: "output", Usage: "write to `FILE`", DefaultText: "stdout"}
-	from := &cli.StringFlag{
-		Name:  "from",
-		Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE",
-	}
-	fromConfig := &cli.StringFlag{
-		Name:  "from-config",
-		Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --from",
-	}
-
-	return []*cli.Command{
-		withPartialSuccessHelp(p.NewCommand("export",
-			"export committed offsets to a file or stdout",
-			groupsExport, []cli.Flag{patterns, file, format}, addressFlags())),
-		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
-			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
-			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat},
-			addressFlags(), subcommand.ExecuteFlag, liveFlags())),
-	}
-}
-
 // inspectCommands returns the subcommands that report on groups.
 func inspectCommands(p *subcommand.Program) []*cli.Command {
 	since := []cli.Flag{&cli.StringFlag{
@@ -113,6 +74,45 @@ func changeCommands(p *subcommand.Program) []*cli.Command {
 		p.NewCommand("delete GROUP",
 			"delete a group and its offsets (dry run without --execute)",
 			groupsDelete, addressFlags(), subcommand.ExecuteFlag, waitFlag),
+	}
+}
+
+// transferCommands returns the subcommands that copy the offsets of many groups.
+func transferCommands(p *subcommand.Program) []*cli.Command {
+	patterns := &cli.StringSliceFlag{
+		Name:  "group",
+		Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated",
+	}
+	format := &cli.StringFlag{
+		Name: "format",
+		Usage: "output `FORMAT`: csv, which kafka-consumer-groups can read, or json, " +
+			"which includes commit metadata",
+		DefaultText: "json for FILE.json, otherwise csv",
+	}
+	inputFormat := &cli.StringFlag{
+		Name: "format",
+		Usage: "input `FORMAT`: csv (any table of group, topic, partition and offset, as written by " +
+			"Kafka's tools, rpk or a spreadsheet), json, or bytes (csv with names that are not UTF-8)",
+		DefaultText: "detected from the content",
+	}
+	file := &cli.StringFlag{Name: "output", Usage: "write to `FILE`", DefaultText: "stdout"}
+	from := &cli.StringFlag{
+		Name:  "from",
+		Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE",
+	}
+	fromConfig := &cli.StringFlag{
+		Name:  "from-config",
+		Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --from",
+	}
+
+	return []*cli.Command{
+		withPartialSuccessHelp(p.NewCommand("export",
+			"export committed offsets to a file or stdout",
+			groupsExport, []cli.Flag{patterns, file, format}, addressFlags())),
+		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
+			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
+			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat},
+			addressFlags(), subcommand.ExecuteFlag, liveFlags())),
 	}
 }
 

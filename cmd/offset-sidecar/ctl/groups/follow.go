@@ -76,7 +76,8 @@ func seeksByPartition(state *group.Description) map[group.Partition]group.Seek {
 
 // pending returns the partitions in which the seek has not ended.
 func (s *liveSeek) pending() []*partitionSeek {
-	return slices.DeleteFunc(slices.Clone(s.partitions), func(p *partitionSeek) bool { return p.outcome != seekPending })
+	hasEnded := func(p *partitionSeek) bool { return p.outcome != seekPending }
+	return slices.DeleteFunc(slices.Clone(s.partitions), hasEnded)
 }
 
 func (s *liveSeek) isPending() bool { return len(s.pending()) > 0 }

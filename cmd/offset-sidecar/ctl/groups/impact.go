@@ -8,7 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// printImpact names every member that stops reading when a command rebalances a group and withholds the given partitions.
+// printImpact names every member that stops reading when a command rebalances a group and withholds some partitions.
 func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
 	var affected []group.MemberName
 	hasEager := false

@@ -45,6 +45,7 @@ func parseHistoryQuery(c *subcommand.Invocation) (q historyQuery, err error) {
 	if err := settings.OneOf(q.source, sourceAuto, sourceSidecars, sourceKafka); err != nil {
 		return q, exit.UsageError(fmt.Errorf("--source %q: %w", q.source, err))
 	}
+
 	q.group, err = groupArg(c)
 	if err != nil {
 		return q, err
@@ -117,7 +118,8 @@ func (k *kafkaClient) readKafkaHistory(
 	case hasPrivateOffsets(s.Mode, local):
 		return errNotMirrored
 	case s.Outage && local != nil:
-		return errors.New("cannot read Kafka's history: the upstream cluster is unreachable; check 'offset-sidecar status'")
+		return errors.New("cannot read Kafka's history: the upstream cluster is unreachable; " +
+			"check 'offset-sidecar status'")
 	}
 
 	// This client id makes a sidecar serve Kafka's offsets topic instead of its own.

@@ -252,6 +252,7 @@ func writeListCSV(w *csv.Writer, all *report.List) {
 		if g.State == report.DeadState {
 			continue
 		}
-		_ = w.Write([]string{g.Group, g.State, csvCount(g.Members), csvCount(g.Offsets), csvInt(g.Lag), g.Home, g.Status})
+		row := []string{g.Group, g.State, csvCount(g.Members), csvCount(g.Offsets), csvInt(g.Lag), g.Home, g.Status}
+		_ = w.Write(row)
 	}
 }

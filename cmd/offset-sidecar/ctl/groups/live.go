@@ -181,7 +181,7 @@ func runLiveSeeks(
 	}
 	kafka.awaitMirrored(ctx, c, changed)
 
-	// The offsets may have changed even where no consumer has followed, so the error must not say that nothing was done.
+	// Offsets may have changed even where no consumer has followed, so the error must not say that nothing was done.
 	switch {
 	case len(*skips) == 0:
 		return nil

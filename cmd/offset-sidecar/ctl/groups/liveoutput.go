@@ -30,7 +30,8 @@ func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 	phrase.Fprintf(out, "%s to replay and %d to skip, counted from the committed offsets.\n",
 		phrase.Quantity(int(toReplay), "record"), toSkip)
 	if s.replacesUnsettledSeek() {
-		phrase.Fprintf(s.invocation.Stderr, "warning: this replaces a recent seek, so FROM may not be where the consumers are\n")
+		phrase.Fprintf(s.invocation.Stderr,
+			"warning: this replaces a recent seek, so FROM may not be where the consumers are\n")
 	}
 
 	isAssigned := slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.owner != nil })
@@ -38,8 +39,8 @@ func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 	case len(s.state.Members) == 0:
 		phrase.Fprintf(out, "The group has no members.\n")
 	case s.state.Protocol == quirks.StreamsAssignor:
-		phrase.Fprintf(s.invocation.Stderr, "warning: %s is a Kafka Streams group: all its members are removed and rejoin, "+
-			"and its state stores are not rewound\n", phrase.Group(s.group))
+		phrase.Fprintf(s.invocation.Stderr, "warning: %s is a Kafka Streams group: "+
+			"all its members are removed and rejoin, and its state stores are not rewound\n", phrase.Group(s.group))
 	case !isAssigned && s.state.State == "Stable":
 		phrase.Fprintf(out, "None of these partitions is assigned at present.\n")
 	default:

@@ -26,7 +26,7 @@ func hasSubscriber(d *group.Description, topic string) bool {
 	return slices.ContainsFunc(d.Members, func(m group.MemberDescription) bool { return maySubscribe(&m, topic) })
 }
 
-// maySubscribe reports whether a member subscribes to a topic. In doubt it reports true, so that a command waits for
+// maySubscribe reports whether a member subscribes to a topic. If unsure it reports true, so that a command waits for
 // the member instead of announcing that nobody reads the topic.
 func maySubscribe(m *group.MemberDescription, topic string) bool {
 	if slices.Contains(m.Topics, topic) {

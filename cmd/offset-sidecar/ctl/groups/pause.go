@@ -138,8 +138,9 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	out := p.invocation.Stdout
 	phrase.Fprintf(out, "Pausing %s %s.\n", p.describe(p.cmd.Targets), p.until())
 	if d.Protocol == quirks.StreamsAssignor {
-		phrase.Fprintf(p.invocation.Stderr, "warning: %s is a Kafka Streams group: its members stop at their next heartbeat, "+
-			"are kept out until it is resumed, and then repeat the work that they had not committed\n",
+		phrase.Fprintf(p.invocation.Stderr, "warning: %s is a Kafka Streams group: "+
+			"its members stop at their next heartbeat, are kept out until it is resumed, "+
+			"and then repeat the work that they had not committed\n",
 			phrase.Group(p.group))
 	} else if len(d.Members) > 0 {
 		printImpact(out, d, p.cmd.Targets)

@@ -24,6 +24,7 @@ func groupsSeek(c *subcommand.Invocation) error {
 	if err := checkLiveFlags(c); err != nil {
 		return err
 	}
+
 	hasTopics := len(selected) > 0 || c.Bool("all-topics")
 	if len(c.Args) != 1 || !hasTopics || c.String("to") == "" {
 		return c.UsageError("expected one GROUP argument, --topic and --to; --all-topics can replace --topic")
@@ -57,7 +58,7 @@ func groupsSeek(c *subcommand.Invocation) error {
 func (k *kafkaClient) seekPositions(
 	ctx context.Context, id string, selected selection, target seekTarget, skips *skipped,
 ) (wanted []position, err error) {
-	// These two kinds of seek start from the group's offsets. Any other can also create a group.
+	// A distance and --all-topics depend on the group's offsets. Any other seek can also create a group.
 	var committed kadm.OffsetResponses
 	if target.kind == byDistance || len(selected) == 0 {
 		committed, err = k.offsetsOfExistingGroup(ctx, id)

@@ -58,7 +58,7 @@ func (k *kafkaClient) identify(ctx context.Context, id string) (*server, error) 
 	return k.server, nil
 }
 
-// isOlderSidecar tells an older sidecar from a broker, by sending requests that only sidecars understand.
+// isOlderSidecar distinguishes an older sidecar from a broker, by sending requests that only sidecars understand.
 func (k *kafkaClient) isOlderSidecar(ctx context.Context, id string) (bool, error) {
 	// In front of a broker that lacks those requests, an older sidecar lacks them too. Only its ports reveal it.
 	if k.predatesControl(ctx) {

@@ -80,8 +80,8 @@ func (k *kafkaClient) undoPositions(
 	return wanted, nil
 }
 
-// positions returns the offsets to restore, and the names of the partitions without one. It adds to skips the partitions
-// that may have had an offset which the plan cannot restore, and each --topic that matches nothing.
+// positions returns the offsets to restore, and the names of the partitions without one. It adds to skips the
+// partitions that may have had an offset which the plan cannot restore, and each --topic that matches nothing.
 func (p *undoPlan) positions(q *historyQuery, skips *skipped) (wanted []position, unknown []string) {
 	partitions := slices.SortedFunc(maps.Keys(p.offsets), group.Partition.Compare)
 	for _, at := range partitions {

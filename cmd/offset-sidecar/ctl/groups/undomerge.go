@@ -94,13 +94,15 @@ func rewinds(c, previous group.Commit) bool {
 	return c.Offset < previous.Offset && !c.At.Before(previous.At)
 }
 
-// withinCopyDelay reports whether Kafka, at the time copied, may have received the sidecars' commit of the time original.
+// withinCopyDelay reports whether a commit in Kafka, at the time copied, may be the mirror's copy of one that the
+// sidecars received at the time original.
 func withinCopyDelay(original, copied time.Time) bool {
 	delay := copied.Sub(original)
 	return delay >= -clockSkew && delay <= maxCopyDelay+clockSkew
 }
 
-// backdateLateCopies resets the time of Kafka's copy of a rewound commit to the original's, or it would hide the rewind.
+// backdateLateCopies gives Kafka's copy of a rewound commit the time of its original. A copy that arrived after the
+// rewind would otherwise look like new progress, and be restored.
 func (p *undoPlan) backdateLateCopies() {
 	for _, c := range p.local.Commits {
 		partition := c.TopicPartition()

@@ -80,7 +80,8 @@ func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
 	}
 }
 
-// warnOfRecreatedTopics names the topics whose commits in Kafka's history have no topic id. dropInvalid checks the rest.
+// warnOfRecreatedTopics names the topics whose commits in Kafka's history have no topic id. With an id, dropInvalid
+// detects a recreated topic.
 func (p *undoPlan) warnOfRecreatedTopics(c *subcommand.Invocation) {
 	var unverified, deleted []string
 	for _, partition := range p.partitionsIn(inKafka) {
@@ -98,12 +99,13 @@ func (p *undoPlan) warnOfRecreatedTopics(c *subcommand.Invocation) {
 	}
 
 	if len(deleted) > 0 {
-		phrase.Fprintf(c.Stderr, "warning: %s may have been recreated: the group's offsets there were deleted after that "+
-			"time. In a recreated topic, this plan can skip records.\n\n", strings.Join(slices.Compact(deleted), ", "))
+		phrase.Fprintf(c.Stderr, "warning: %s may have been recreated: the group's offsets there were deleted "+
+			"after that time. In a recreated topic, this plan can skip records.\n\n",
+			strings.Join(slices.Compact(deleted), ", "))
 	}
 	if len(unverified) > 0 {
-		phrase.Fprintf(c.Stderr, "warning: these commits have no topic id; check that %s has not been recreated since.\n\n",
-			strings.Join(slices.Compact(unverified), ", "))
+		phrase.Fprintf(c.Stderr, "warning: these commits have no topic id; "+
+			"check that %s has not been recreated since.\n\n", strings.Join(slices.Compact(unverified), ", "))
 	}
 }
 

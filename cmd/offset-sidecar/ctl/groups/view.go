@@ -91,8 +91,8 @@ func (k *kafkaClient) requestView(ctx context.Context, view api.View, id string)
 	return nil, errNoControl
 }
 
-// reportFetcher returns the function that fetches a view from --bootstrap if that is set, and otherwise from --admin. If
-// --bootstrap does not serve the view, it calls fallback.
+// reportFetcher returns the function that fetches a view from --bootstrap if that is set, and otherwise from --admin.
+// If --bootstrap does not serve the view, it calls fallback.
 func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerReport) func() (remote.Response, error) {
 	return func() (remote.Response, error) {
 		id := commandGroup(c)
