@@ -18,9 +18,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// leaseCheckWait is how long Describe waits for the first check of the lease, which shows who owns a placeholder.
-const leaseCheckWait = 500 * time.Millisecond
-
 // Describe returns the type and members of an upstream group. This cluster's placeholder is not a member.
 func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGroup, error) {
 	return m.describe(ctx, &ownership.Action{Group: id})
@@ -28,81 +25,131 @@ func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGro
 
 // describe is Describe with the options of an action.
 func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.UpstreamGroup, error) {
-	d, err := lookup.Describe(ctx, m.upstream, a.Group)
+	described, err := lookup.Describe(ctx, m.upstream, a.Group)
 	g := ownership.UpstreamGroup{
-		Type: d.Type, Members: d.Others, Stable: d.Stable, Protocol: d.Protocol,
-		HadMembers: d.HadMembers, HasClassicMembers: d.HasClassicMembers, ReadDenied: d.ReadDenied,
+		Type:              described.Type,
+		Members:           described.Others,
+		Stable:            described.Stable,
+		Protocol:          described.Protocol,
+		HadMembers:        described.HadMembers,
+		HasClassicMembers: described.HasClassicMembers,
+		ReadDenied:        described.ReadDenied,
 	}
-	var weOwn, othersOwn bool
-	var direct []string
-	for _, member := range d.Members {
+
+	var holderHasPartitions, othersHavePartitions bool
+	var directConsumers []string
+	for _, member := range described.Members {
 		name := memberName(member, m.Config.Self)
-		if ours, inherited := m.owns(ctx, a, member); ours {
-			g.Holder, g.HolderID, g.Inherited = cmp.Or(name, "1 member"), member.ID, inherited
-			weOwn = member.HasPartitions
+		if ours, inherited := m.isOurPlaceholder(ctx, a, member); ours {
+			// An empty Holder would mean that the placeholder is not in the group.
+			g.Holder = cmp.Or(name, "1 member")
+			g.HolderID = member.ID
+			g.Inherited = inherited
+			holderHasPartitions = member.HasPartitions
 			continue
 		}
-		if lookup.IsPlaceholder(member.Instance) {
-			g.OtherClaims, g.OtherCluster = g.OtherClaims+1, clusterOf(member)
-		} else {
-			direct = append(direct, name)
+
+		g.Members = append(g.Members, name)
+		g.MemberIDs = append(g.MemberIDs, member.ID)
+		if member.HasPartitions {
+			othersHavePartitions = true
 		}
-		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.ID)
-		othersOwn = othersOwn || member.HasPartitions
+		if lookup.IsPlaceholder(member.Instance) {
+			g.OtherClaims++
+			g.OtherCluster = clusterOf(member)
+		} else {
+			directConsumers = append(directConsumers, name)
+		}
 	}
-	if g.Holder != "" && (weOwn || !othersOwn) { // otherwise they were there first
-		g.Waiting, g.Members, g.MemberIDs = direct, nil, nil
+
+	// Members that joined after our placeholder cannot read, so they only wait for the group.
+	othersCameFirst := othersHavePartitions && !holderHasPartitions
+	if g.Holder != "" && !othersCameFirst {
+		g.Waiting = directConsumers
+		g.Members = nil
+		g.MemberIDs = nil
 	}
 	return g, err
 }
 
-// owns reports whether a member is this cluster's placeholder, and whether a lost cluster has left it.
-func (m *Mirror) owns(ctx context.Context, a *ownership.Action, member lookup.Member) (ours, inherited bool) {
+// isOurPlaceholder reports whether a member is a placeholder that this cluster may use or replace, and if so, whether
+// an earlier cluster has left it. Replacing that of a running cluster would let both serve the group.
+func (m *Mirror) isOurPlaceholder(ctx context.Context, a *ownership.Action,
+	member lookup.Member) (ours, inherited bool) {
 	if !lookup.IsPlaceholder(member.Instance) || clusterOf(member) != m.Config.Cluster {
 		return false, false
 	}
 	if member.ID == a.Claim.MemberID {
 		return true, false
 	}
-	// During a rebalance only the client id has the cluster id. A member that fences us inherits our client id.
-	clusterID, holder := clusterIDOf(member.Subscription), ParseIdentity(member.ClientID, member.Host)
-	if !a.Fenced {
-		clusterID = cmp.Or(clusterID, holder.ClusterID)
+
+	holder := ParseIdentity(member.ClientID, member.Host)
+	clusterID := clusterIDOf(member.Subscription)
+	if clusterID == "" {
+		// During a rebalance only the client id has the cluster id. But a member that has fenced ours inherits our
+		// client id, which then proves nothing.
+		if a.Fenced {
+			return false, false
+		}
+		clusterID = holder.ClusterID
 	}
-	ours = (clusterID != "" || !a.Fenced) && m.isOurs(ctx, clusterID, holder)
-	return ours, clusterID != "" && clusterID != m.Config.ClusterID()
+
+	switch clusterID {
+	case m.Config.ClusterID():
+		return true, false
+	case "":
+		return m.ownsUnidentified(ctx, holder), false
+	default:
+		return m.inheritsFrom(ctx, clusterID, holder), true
+	}
 }
 
-// isOurs reports whether this cluster owns a placeholder with its name and the given cluster id. The id is "" if
-// neither the subscription nor the client id shows it.
-func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) bool {
-	if own := m.Config.ClusterID(); clusterID == own || replicate.Supersedes(own, clusterID) {
+// inheritsFrom reports whether another cluster with this one's name is gone, and has left its placeholders to this one.
+func (m *Mirror) inheritsFrom(ctx context.Context, clusterID string, holder Identity) bool {
+	if replicate.Supersedes(m.Config.ClusterID(), clusterID) {
 		return true
 	}
-	for start := time.Now(); ; {
-		m.mu.Lock()
-		checked, rival, scoped, activeAt := m.checked, m.rival, m.scoped, m.activeAt
-		// The claims of a lost cluster expire within a session, so a later one means that it has come back.
-		lost := clusterID == m.predecessor && time.Since(m.predecessorAt) < ownership.ClaimSession
-		m.mu.Unlock()
-		switch {
-		case !checked && time.Since(start) < leaseCheckWait && sleep(ctx, progressInterval):
-		case lost && clusterID != "":
-			return true
-		case m.isOtherScope(holder), clusterID == "" && holder.Scope() != "" && m.scope()+m.Config.Self.Scope() == "":
-			return false
-		case clusterID == "" && (rival || !scoped || holder.Scope() != ""):
-			return !rival
-		case clusterID != "" && (!scoped || time.Since(activeAt) >= ownership.ClaimSession):
-			return false
-		default: // its cluster may have its lease in the unscoped group
-			last, err := confirmed(ctx, m.UnscopedLease)
-			if api.IsDenied(err) {
-				return clusterID == ""
-			}
-			return err == nil && !last.Active && (clusterID == "" || clusterID == last.ClusterID)
-		}
+
+	found := m.findings.awaitCheck(ctx)
+	if found.isLost(clusterID) {
+		return true
 	}
+	if m.isOtherScope(holder) {
+		return false
+	}
+
+	// A lease in the scoped group does not show a predecessor that used the unscoped one, as before an upgrade. Its
+	// placeholders last for one session at most.
+	mayBeUnscopedLeftover := found.scoped && time.Since(found.activatedAt) < ownership.ClaimSession
+	if !mayBeUnscopedLeftover {
+		return false
+	}
+	unscoped, err := confirmed(ctx, m.UnscopedLease)
+	return err == nil && !unscoped.Active && unscoped.ClusterID == clusterID
+}
+
+// ownsUnidentified reports whether this cluster owns a placeholder that has its name but shows no cluster id, because it
+// is still joining or is from an older version. It does, unless there is a sign of another running cluster.
+func (m *Mirror) ownsUnidentified(ctx context.Context, holder Identity) bool {
+	found := m.findings.awaitCheck(ctx)
+	if found.hasRival || m.isOtherScope(holder) {
+		return false
+	}
+
+	// A cluster without any scope cannot have added a placeholder that has one.
+	if holder.Scope() != "" {
+		return m.scope() != "" || m.Config.Self.Scope() != ""
+	}
+
+	// A cluster without a scope has its lease in the unscoped group. If ours is there too, it would have been a rival.
+	if !found.scoped {
+		return true
+	}
+	unscoped, err := confirmed(ctx, m.UnscopedLease)
+	if api.IsDenied(err) {
+		return true
+	}
+	return err == nil && !unscoped.Active
 }
 
 // MemberNames describes all members of a group to an operator, including placeholders.
@@ -117,7 +164,8 @@ func MemberNames(g lookup.Group) []string {
 // memberName describes a member to the operator of self.
 func memberName(m lookup.Member, self Identity) string {
 	holder := ParseIdentity(m.ClientID, m.Host)
-	if lookup.IsPlaceholder(m.Instance) && holder.Pod+holder.Namespace != "" {
+	runsInKubernetes := holder.Pod != "" || holder.Namespace != ""
+	if lookup.IsPlaceholder(m.Instance) && runsInKubernetes {
 		return self.describe(holder)
 	}
 	return m.ClientID + m.Host

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +38,8 @@ func changedAt(marker group.Offset) time.Time {
 	switch {
 	case marker.LeaderEpoch > stoppedEpoch:
 		return time.Unix(int64(marker.LeaderEpoch)*60, 0)
-	case marker.Offset >= year2000: // up to 0.3.0, the offset is the time in milliseconds
+	case marker.Offset >= year2000:
+		// Up to 0.3.0, the offset is the time in milliseconds.
 		return time.UnixMilli(marker.Offset)
 	}
 	return time.Time{}
@@ -69,6 +71,24 @@ func (m Marker) LeaseSession() time.Duration {
 	return max(session, MinLeaseSession)
 }
 
+// exists reports whether the group has a marker. It may have a lease without one.
+func (m Marker) exists() bool { return m.topic != "" }
+
+// holderCluster returns the id of the cluster that holds the lease. A new holder writes the marker only once it has
+// joined, so the marker counts only if the holder shows no id.
+func (m Marker) holderCluster() string { return cmp.Or(m.Holder.ClusterID, m.ClusterID) }
+
+// deadHolderExpiry returns the time within which the lease becomes free if its holder is dead.
+func (m Marker) deadHolderExpiry() time.Duration {
+	expiry := m.LeaseSession() + failoverGap
+
+	// A holder that has not written the marker may still be joining, and its session starts only after that.
+	if m.holderCluster() != m.ClusterID {
+		expiry += initialRebalanceDelay
+	}
+	return expiry
+}
+
 // OwnGroup returns the id of the sidecars' own upstream group, without the scope.
 func (m *Mirror) OwnGroup() string { return "__offset_sidecar." + m.Config.Cluster }
 
@@ -81,27 +101,44 @@ func (m *Mirror) scope() string {
 
 // isOtherScope reports whether a sidecar is known to be in another namespace or Kubernetes cluster.
 func (m *Mirror) isOtherScope(other Identity) bool {
-	scope, own := other.Scope(), m.scope()
-	return scope != "" && own != "" && scope != own && scope != m.Config.Self.Scope()
+	theirs := other.Scope()
+	agreed := m.scope()
+	if theirs == "" || agreed == "" {
+		return false
+	}
+	return theirs != agreed && theirs != m.Config.Self.Scope()
 }
 
-// findMarker reads the group that this cluster uses. After an error, only Group is valid.
+// findMarker reads the group that this cluster uses, scoped or not. After an error, only Group is valid.
 func (m *Mirror) findMarker(ctx context.Context) (Marker, error) {
-	unscoped, err := m.readMarker(ctx, m.OwnGroup())
+	unscoped, unscopedErr := m.readMarker(ctx, m.OwnGroup())
 	scope := m.scope()
-	if scope == "" || err != nil && !api.IsDenied(err) {
-		return unscoped, err
+	if scope == "" {
+		return unscoped, unscopedErr
 	}
-	if own, last := m.Config.ClusterID(), unscoped.ClusterID; own == last ||
-		replicate.Supersedes(own, last) || replicate.Supersedes(last, own) {
-		return unscoped, err
+
+	// A denial rules the unscoped group out. After any other error, it may yet be the right one.
+	if unscopedErr != nil && !api.IsDenied(unscopedErr) {
+		return unscoped, unscopedErr
 	}
+
+	// A cluster that has used the unscoped group stays there, where its sidecars without a scope look for the lease.
+	if areRelated(m.Config.ClusterID(), unscoped.ClusterID) {
+		return unscoped, unscopedErr
+	}
+
 	scoped, scopedErr := m.readMarker(ctx, m.OwnGroup()+"."+scope)
-	if api.IsDenied(scopedErr) && err == nil {
+	onlyUnscopedIsAllowed := api.IsDenied(scopedErr) && unscopedErr == nil
+	if onlyUnscopedIsAllowed {
 		unscoped.deniedGroup = scoped.Group
 		return unscoped, nil
 	}
 	return scoped, scopedErr
+}
+
+// areRelated reports whether two cluster ids are the same, apart from recoveries.
+func areRelated(a, b string) bool {
+	return a == b || replicate.Supersedes(a, b) || replicate.Supersedes(b, a)
 }
 
 // readMarker returns the newest marker in a group, and the holder of its lease.
@@ -110,32 +147,45 @@ func (m *Mirror) readMarker(ctx context.Context, id string) (Marker, error) {
 	if err != nil {
 		return Marker{Group: id}, err
 	}
+
 	// A scoped group may be covered by a Describe ACL on all groups, but not by the Read ACL that the lease needs.
-	described, err := lookup.DescribeClassic(ctx, m.upstream, id, id != m.OwnGroup())
+	withOperations := id != m.OwnGroup()
+	described, err := lookup.DescribeClassic(ctx, m.upstream, id, withOperations)
 	if lookup.LacksRead(described.AuthorizedOperations) {
 		err = kerr.GroupAuthorizationFailed
 	}
 	if err != nil {
 		return Marker{Group: id}, err
 	}
+
+	newest := newestMarker(offsets)
+	marker := Marker{
+		Group:     id,
+		ClusterID: newest.Metadata,
+		Active:    len(described.Members) > 0,
+		Stopped:   newest.Topic != "" && newest.LeaderEpoch == stoppedEpoch,
+		Changed:   changedAt(newest),
+		topic:     newest.Topic,
+	}
+	if marker.Active {
+		member := described.Members[0]
+		marker.Holder = ParseIdentity(member.ClientID, member.ClientHost)
+
+		// The subscription comes first, because the client id may be inherited from a member that the holder fenced.
+		marker.Holder.ClusterID = cmp.Or(clusterIDOf(member.ProtocolMetadata), marker.Holder.ClusterID)
+	}
+	return marker, nil
+}
+
+// newestMarker returns the committed offset with the latest time, or the zero value if there is none.
+func newestMarker(offsets []group.Offset) group.Offset {
 	var newest group.Offset
 	for _, o := range offsets {
 		if o.Offset >= 0 && !changedAt(o).Before(changedAt(newest)) {
 			newest = o
 		}
 	}
-	marker := Marker{
-		Group: id, ClusterID: newest.Metadata, Active: len(described.Members) > 0, topic: newest.Topic,
-		Stopped: newest.Topic != "" && newest.LeaderEpoch == stoppedEpoch, Changed: changedAt(newest),
-	}
-	if marker.Active {
-		member := described.Members[0]
-		marker.Holder = ParseIdentity(member.ClientID, member.ClientHost)
-		if id := clusterIDOf(member.ProtocolMetadata); id != "" { // the client id may be inherited
-			marker.Holder.ClusterID = id
-		}
-	}
-	return marker, nil
+	return newest
 }
 
 // FindMarker is Mirror.Marker for a member of the cluster clusterID that has no Mirror yet.
@@ -147,7 +197,7 @@ func FindMarker(ctx context.Context, upstream api.Requester, self Identity, clus
 // Marker reads the marker and the lease. After an error, sidecars may or may not be active.
 func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
 	marker, err := m.findMarker(ctx)
-	if err == nil && marker.topic == "" {
+	if err == nil && !marker.exists() {
 		err = ErrNoMarker
 	}
 	return marker, err
@@ -158,11 +208,17 @@ func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
 func (m *Mirror) Lease(ctx context.Context) (Marker, error) {
 	marker, err := m.findMarker(ctx)
 	if api.IsDenied(err) && !api.NeedsLogin(err) {
-		err = leaseDenied(marker.Group)
-	} else if err == nil && marker.topic == "" && !marker.Active {
-		err = CheckLeaseACLs(ctx, m.upstream, marker.Group)
+		return marker, leaseDenied(marker.Group)
 	}
-	return marker, err
+	if err != nil {
+		return marker, err
+	}
+
+	// An unused group may mean that sidecars are running, but are only allowed to describe it.
+	if !marker.exists() && !marker.Active {
+		return marker, CheckLeaseACLs(ctx, m.upstream, marker.Group)
+	}
+	return marker, nil
 }
 
 // CheckLeaseACLs returns [ErrLeaseDenied], with the fix, if the login may not hold the lease and write the marker in
@@ -177,12 +233,15 @@ func CheckLeaseACLs(ctx context.Context, upstream api.Requester, id string) erro
 
 // DeniedTopics returns those of the topics in which ACLs keep the login from committing a group's offsets.
 func DeniedTopics(ctx context.Context, upstream api.Requester, id string, topics ...string) ([]string, error) {
-	described, err := lookup.DescribeClassic(ctx, upstream, id, true)
+	const withOperations = true
+	described, err := lookup.DescribeClassic(ctx, upstream, id, withOperations)
 	if errors.Is(err, kerr.GroupAuthorizationFailed) || lookup.LacksRead(described.AuthorizedOperations) {
 		return topics, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	req := kmsg.NewPtrMetadataRequest()
 	req.IncludeTopicAuthorizedOperations = true
 	for _, topic := range topics {
@@ -215,47 +274,13 @@ func (m *Mirror) UnscopedLease(ctx context.Context) (Marker, error) {
 	return marker, err
 }
 
-// confirmed calls read again if the lease is free and the cluster has not stopped, because a new active sidecar
-// replaces the placeholder of the previous one.
+// confirmed returns the result of read, but believes in a free lease only after a second read. Every failover frees the
+// lease for a moment, while the new active sidecar replaces the placeholder of the previous one.
 func confirmed(ctx context.Context, read func(context.Context) (Marker, error)) (Marker, error) {
 	marker, err := read(ctx)
-	if err == nil && !marker.Active && !marker.Stopped && sleep(ctx, leaseHandover) {
+	mayBeFailover := err == nil && !marker.Active && !marker.Stopped
+	if mayBeFailover && sleep(ctx, failoverGap) {
 		marker, err = read(ctx)
 	}
 	return marker, errors.Join(err, ctx.Err())
 }
-
-// NameConflict reports that another sidecar cluster is active under this cluster's name.
-type NameConflict struct {
-	Cluster string
-	Holder  string // their active sidecar
-	Hint    string
-}
-
-// Problem describes the conflict without the hint.
-func (c *NameConflict) Problem() string {
-	return fmt.Sprintf("the cluster name %s is in use by %s, which this sidecar has not joined", c.Cluster, c.Holder)
-}
-
-func (c *NameConflict) Error() string { return c.Problem() + "; " + c.Hint }
-
-// ConflictWith returns the conflict with the holder of an active lease.
-func (m *Mirror) ConflictWith(lease Marker) *NameConflict {
-	const joinIt = "if it belongs to this application, check that --join resolves to it and that no firewall or " +
-		"NetworkPolicy blocks the --gossip and --peer ports; otherwise "
-	hint := joinIt + "give one of the two a different --cluster"
-	switch other := m.isOtherScope(lease.Holder); {
-	case lease.deniedGroup != "":
-		hint = "grant the ACLs for " + lease.Group + " on " + lease.deniedGroup + " too, or give one of the two " +
-			"a different --cluster"
-		if !other {
-			hint = joinIt + hint
-		}
-	case m.scope() == "":
-		hint += " or --namespace"
-	}
-	return &NameConflict{Cluster: m.Config.Cluster, Holder: m.Config.Self.describe(lease.Holder), Hint: hint}
-}
-
-// Conflict returns the conflict that keeps this sidecar from taking the lease while it is active, or nil.
-func (m *Mirror) Conflict() *NameConflict { return m.conflict.Load() }

@@ -73,7 +73,7 @@ type Config struct {
 	IsNew func() bool
 	// Recovery is that of [ownership.Config].
 	Recovery func() ownership.Recovery
-	// Superseded is called, perhaps more than once, when another cluster has replaced this one.
+	// Superseded is called, perhaps more than once, when another cluster has superseded this one.
 	Superseded func()
 	// Until returns the time by which the last sidecar must have released its groups when it stops.
 	Until func() time.Time
@@ -100,15 +100,11 @@ type Mirror struct {
 
 	largeReads chan struct{} // one token for each large readPending in flight
 
-	mu            sync.Mutex
-	status        ownership.Status
-	actions       map[*ownership.Action]context.CancelFunc // in flight
-	predecessor   string                                   // the id of a lost cluster of this name
-	predecessorAt time.Time                                // when it was found to be lost
-	rival         bool                                     // another cluster of this name may hold the lease
-	checked       bool                                     // the lease has been read in this activation
-	scoped        bool                                     // it is in the scoped group
-	activeAt      time.Time                                // when the activation started
+	findings sharedFindings
+
+	mu      sync.Mutex
+	status  ownership.Status
+	actions map[*ownership.Action]context.CancelFunc // in flight
 }
 
 // New returns a Mirror. localTopic is [group.Config.LocalOffsetsTopic].
@@ -208,6 +204,7 @@ func (m *Mirror) Run(ctx context.Context) {
 // error if that may have failed.
 func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan struct{}) (releaseErr error) {
 	defer panics.Recover(m.loop.Abort)
+	m.findings.recordActivation()
 	l := newLease(m, term)
 	leaseCtx, stopLease := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopLease()
@@ -225,14 +222,14 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 		resignLease = true
 	} else if ctx.Err() != nil {
 		resignLease = m.releaseAll(l)
-		confirming.Go(func() { releaseErr = m.confirmRelease(l) }) // concurrently with l.resign, so the timeouts overlap
+		confirming.Go(func() { releaseErr = m.confirmRelease(l) }) // concurrently with l.giveUp, so the timeouts overlap
 	}
 	stopLease()
 	running.Wait()
 	m.conflict.Store(nil)
 	m.contested.Store(false)
 	if resignLease {
-		l.resign()
+		l.giveUp()
 	}
 	confirming.Wait()
 	return releaseErr
@@ -271,7 +268,7 @@ func (m *Mirror) releaseAll(l *lease) bool {
 	m.mu.Lock()
 	for a, cancel := range m.actions {
 		// Do not wait for Kafka's initial rebalance delay, unless the placeholder could then be taken for a rival's.
-		if a.Kind == ownership.Join && !m.rival {
+		if a.Kind == ownership.Join && !m.findings.load().hasRival {
 			time.AfterFunc(joinGrace, cancel)
 		}
 	}
@@ -296,7 +293,7 @@ func (m *Mirror) releaseAll(l *lease) bool {
 		if p.Groups != before.Groups {
 			progressAt = now
 		}
-		unreachable := p.Unreachable || !started && l.unreachable.Load()
+		unreachable := p.Unreachable || !started && l.health.unreachable.Load()
 		stalled := unreachable || now.Sub(progressAt) >= releaseStall && p.Unwritten == 0
 		overdue := now.Sub(start) >= releaseTimeout && (p.Unwritten > 0 || !now.Before(until))
 		switch {
@@ -304,7 +301,7 @@ func (m *Mirror) releaseAll(l *lease) bool {
 			return true
 		case !stalled && !overdue: // keep waiting
 		case p.Unwritten == 0: // their placeholders expire
-			return !l.unreachable.Load() && (p.Unreachable || !stalled) // not if the upstream cluster is silent
+			return !l.health.unreachable.Load() && (p.Unreachable || !stalled) // not if the upstream cluster is silent
 		case until.Sub(now) <= ownership.UrgentRetry:
 			m.logger.Warn("could not mirror the final offsets", "groups", p.Unwritten,
 				"hint", "keep the data directory: it has the only copy of these offsets")

@@ -20,35 +20,44 @@ func (m *Mirror) AwaitsLease() bool {
 	return !m.served.Load() && m.Config.IsNew != nil && m.Config.IsNew()
 }
 
-// Contested reports whether this sidecar needs the lease, but another cluster holds it or has replaced this one.
+// Contested reports whether this sidecar needs the lease, but another cluster holds it or has superseded this one.
 func (m *Mirror) Contested() bool { return m.contested.Load() }
 
-// mayServe reports whether a new cluster's wait is over after a step that returned err.
-func (l *lease) mayServe(err error) bool {
-	switch {
-	case l.hasRival || l.Contested():
-		l.ungrantedAt = time.Time{}
-		return false
-	case err == nil || l.denial != nil:
-		return true
-	case l.ungrantedAt.IsZero():
-		l.ungrantedAt = time.Now()
+// serveIfDue ends a new cluster's wait if the last step, which returned err, got the lease or showed that it cannot.
+func (l *lease) serveIfDue(err error) {
+	// The wait for another cluster has no limit, or both would serve the same groups.
+	if l.hasRival() || l.Contested() {
+		l.ungrantedFor.reset()
+		return
 	}
-	return time.Since(l.ungrantedAt) >= grantTimeout
+	if err == nil || l.health.isRejected() {
+		l.serve()
+		return
+	}
+
+	l.ungrantedFor.keepRunning()
+	if l.ungrantedFor.elapsed() >= grantTimeout {
+		l.logger.Warn("upstream cluster has not granted the lease, serving groups without it", "err", err)
+		l.serve()
+	}
 }
 
-// serve ends that wait.
-func (l *lease) serve(err error) {
-	if err != nil && l.denial == nil {
-		l.logger.Warn("upstream cluster has not granted the lease, serving groups without it", "err", err)
-	}
-	l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) {
+// serve opens a new cluster to requests.
+func (l *lease) serve() {
+	previous := l.others.lastRead
+	followsLostCluster := previous.ClusterID != "" && !previous.Stopped
+
+	l.loop.Call(l.term, func(now time.Time, machine *ownership.Machine) {
 		l.served.Store(true)
-		if l.found.ClusterID != "" && !l.found.Stopped {
-			m.DelayJoins(now)
+
+		// The members of a lost cluster may keep reading until their next heartbeat.
+		if followsLostCluster {
+			machine.DelayJoins(now)
 		}
+
+		// With any other standing, allowWrites starts the Machine once the marker has been checked.
 		if l.is(current) {
-			m.Start(now)
+			machine.Start(now)
 		}
 	})
 	l.loop.Serve(l.term)
@@ -59,7 +68,7 @@ func (m *Mirror) TryLease(ctx context.Context, id string) error {
 	l := &lease{Mirror: m, group: id, session: MinLeaseSession}
 	err := l.take(ctx)
 	if errors.Is(err, kerr.InvalidSessionTimeout) {
-		l.session = ownership.ClaimSession
+		l.updateMembership(err)
 		err = l.take(ctx)
 	}
 	if err != nil {

@@ -156,9 +156,7 @@ func assignment(offer ownership.Offer) *kmsg.ConsumerMemberAssignment {
 // Kafka hides the subscription until the join ends, so the cluster id is also added to the client id: in the sidecars'
 // own group, and in all groups while another cluster has our name.
 func (m *Mirror) join(ctx context.Context, req *kmsg.JoinGroupRequest) (*kmsg.JoinGroupResponse, error) {
-	m.mu.Lock()
-	rival := m.rival
-	m.mu.Unlock()
+	rival := m.findings.load().hasRival
 	session := time.Duration(req.SessionTimeoutMillis) * time.Millisecond
 	isLease := strings.HasPrefix(req.Group, m.OwnGroup())
 	if self := m.Config.Self; rival || isLease {
