@@ -3,19 +3,14 @@ package mirror
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Describe returns the type and members of an upstream group. This cluster's placeholder is not a member.
@@ -128,8 +123,8 @@ func (m *Mirror) inheritsFrom(ctx context.Context, clusterID string, holder Iden
 	return err == nil && !unscoped.Active && unscoped.ClusterID == clusterID
 }
 
-// ownsUnidentified reports whether this cluster owns a placeholder that has its name but shows no cluster id, because it
-// is still joining or is from an older version. It does, unless there is a sign of another running cluster.
+// ownsUnidentified reports whether this cluster owns a placeholder that has its name but shows no cluster id, because
+// it is still joining or is from an older version. It does, unless there is a sign of another running cluster.
 func (m *Mirror) ownsUnidentified(ctx context.Context, holder Identity) bool {
 	found := m.findings.awaitCheck(ctx)
 	if found.hasRival || m.isOtherScope(holder) {
@@ -174,60 +169,4 @@ func memberName(m lookup.Member, self Identity) string {
 // clusterOf returns the name of a placeholder's sidecar cluster.
 func clusterOf(m lookup.Member) string {
 	return strings.TrimSuffix(strings.TrimPrefix(*m.Instance, lookup.PlaceholderPrefix), bridgeSuffix)
-}
-
-// CheckConsumerProtocol returns kerr.UnsupportedVersion if the upstream cluster does not support KIP-848. It sends a
-// request, because Kafka 3.7 to 3.9 advertise the APIs but reject them.
-func (m *Mirror) CheckConsumerProtocol(ctx context.Context, id string) error {
-	_, err := lookup.DescribeAs(ctx, m.upstream, id, api.ConsumerGroup)
-	return err
-}
-
-func (m *Mirror) lacksConsumerProtocol(ctx context.Context, id string) bool {
-	return errors.Is(m.CheckConsumerProtocol(ctx, id), kerr.UnsupportedVersion)
-}
-
-// lacksOffsetsTopic reports whether the upstream cluster has no __consumer_offsets, or hides it as managed services do.
-func (m *Mirror) lacksOffsetsTopic(ctx context.Context) bool {
-	_, missing := m.lookUpOffsetsTopic(ctx)
-	return missing
-}
-
-// cannotCreateOffsetsTopic reports whether the upstream cluster certainly has no offsets: it lacks __consumer_offsets,
-// and has fewer brokers than that topic needs.
-func (m *Mirror) cannotCreateOffsetsTopic(ctx context.Context) bool {
-	brokers, missing := m.lookUpOffsetsTopic(ctx)
-	return missing && len(brokers) > 0 && len(brokers) < m.offsetsReplicas(ctx, brokers[0].NodeID)
-}
-
-func (m *Mirror) lookUpOffsetsTopic(ctx context.Context) (brokers []kmsg.MetadataResponseBroker, missing bool) {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new(group.OffsetsTopic)}}
-	response, err := m.upstream.Request(ctx, req)
-	if err != nil {
-		return nil, false
-	}
-	resp := response.(*kmsg.MetadataResponse)
-	return resp.Brokers, len(resp.Topics) == 1 && resp.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code
-}
-
-// offsetsReplicas returns a broker's offsets.topic.replication.factor, or 0 if it cannot be read.
-func (m *Mirror) offsetsReplicas(ctx context.Context, broker int32) (replicas int) {
-	const name = "offsets.topic.replication.factor"
-	req := kmsg.NewPtrDescribeConfigsRequest()
-	req.Resources = []kmsg.DescribeConfigsRequestResource{
-		{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: strconv.Itoa(int(broker)), ConfigNames: []string{name}},
-	}
-	response, err := m.upstream.Request(ctx, req)
-	if err != nil {
-		return 0
-	}
-	for _, resource := range response.(*kmsg.DescribeConfigsResponse).Resources {
-		for _, c := range resource.Configs {
-			if c.Name == name && c.Value != nil {
-				replicas, _ = strconv.Atoi(*c.Value)
-			}
-		}
-	}
-	return replicas
 }

@@ -68,9 +68,9 @@ type Config struct {
 	Superseded func()
 	// Until returns the time by which the last sidecar must have released its groups when it stops.
 	Until func() time.Time
-	// WaitForElection, if set, is called during a stop. If an election has interrupted the release of the groups, it blocks
-	// until this sidecar is active again, the winner no longer needs it for its quorum, or time runs out. It returns the
-	// latest term in which any sidecar has been active.
+	// WaitForElection, if set, is called during a stop. If an election has interrupted the release of the groups, it
+	// blocks until this sidecar is active again, the winner no longer needs it for its quorum, or time runs out. It
+	// returns the latest term in which any sidecar has been active.
 	WaitForElection func() (latestTerm uint64)
 }
 

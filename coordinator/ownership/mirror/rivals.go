@@ -8,7 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// All sidecar clusters with one name join under the same instance id, so a join evicts whoever holds the lease. A
+// All sidecar clusters with one name join under the same instance id, so a join evicts any holder of the lease. A
 // sidecar therefore reads the group first. It may find three kinds of other cluster:
 //
 //   - A successor was recovered without this sidecar, and supersedes its cluster.

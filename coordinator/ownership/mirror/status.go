@@ -17,12 +17,16 @@ func (m *Mirror) Publish(s ownership.Status) {
 	before := m.status
 	m.status = s
 	m.mu.Unlock()
+
 	if s.Tracked > 0 && before.Tracked == 0 {
 		m.signalWork()
 	}
+
+	// The Machine's totals fall to zero when an activation ends, but counters must not.
 	m.metrics.Add(tracing.ImportedGroups, max(0, s.Imports-before.Imports))
 	m.metrics.Add(tracing.MirroredOffsets, max(0, s.MirroredOffsets-before.MirroredOffsets))
 	m.metrics.Add(tracing.ClaimsLost, max(0, s.ClaimsLost-before.ClaimsLost))
+
 	m.metrics.Set(tracing.Claims, int64(s.Claimed))
 	m.metrics.Set(tracing.MirrorConflicts, int64(s.Troubled))
 	m.metrics.Set(tracing.GroupsDenied, int64(s.Denied+s.Kept+s.NoLogin))
@@ -59,13 +63,16 @@ func (m *Mirror) Summary() string {
 	if term, _ := m.loop.Activation(); term == 0 {
 		return "managed by the active sidecar"
 	}
-	s, parts := m.Status(), []string{"up to date"}
+
+	s := m.Status()
+	headline := "up to date"
 	if m.isBehind() {
-		parts[0] = fmt.Sprintf("%s by %d s", summaryDegraded, s.Lag/time.Second)
+		headline = fmt.Sprintf("%s by %d s", summaryDegraded, s.Lag/time.Second)
 	} else if hasProblems(s) {
-		parts[0] = summaryDegraded + " for some groups"
+		headline = summaryDegraded + " for some groups"
 	}
-	for _, count := range []struct {
+
+	counts := []struct {
 		groups int
 		text   string
 	}{
@@ -78,7 +85,9 @@ func (m *Mirror) Summary() string {
 		{s.Denied, "without upstream ACLs"},
 		{s.NoLogin, "without a login (set --upstream-config)"},
 		{s.Unprotected, "with members but no claim"},
-	} {
+	}
+	parts := []string{headline}
+	for _, count := range counts {
 		if count.groups > 0 {
 			parts = append(parts, phrase.Quantity(count.groups, "group")+" "+count.text)
 		}
