@@ -16,97 +16,122 @@ import (
 // repeats the real assignment (group.Delivery, heartbeats.go).
 
 // evictConsumer is evict for a KIP-848 heartbeat.
-func (rt *Router) evictConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from ownership.Phase) {
-	key := keyOf(req.Group, req.MemberID)
-	switch m := rt.members[key]; {
-	case req.MemberEpoch < 0: // it is leaving; even a static member is removed
+func (rt *Router) evictConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from side) {
+	switch {
+	case isLeave(req):
+		// Even a static member is removed, or the migration would wait for its session to expire.
 		rt.removeConsumer(r, req, from, func() {
 			r.Done(&kmsg.ConsumerGroupHeartbeatResponse{
 				Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch,
 			}, nil)
 		})
-	case req.MemberEpoch == 0:
-		if firstAttempt := !r.Wait.Waited; firstAttempt {
+
+	case isJoin(req):
+		// The old coordinator may still list the member. If the join has waited before, that has been dealt with.
+		if !r.Wait.Waited {
 			rt.removeConsumer(r, req, from, nil)
 		}
 		rt.wait(r, req.Group)
-	case req.Topics == nil && from != ownership.Returning && (m == nil || m.epoch != req.MemberEpoch):
-		// It may have missed a response, and upstream accepts the previous epoch only together with its partitions.
-		if m == nil {
-			m = rt.trackMember(key)
-		}
-		m.epoch = req.MemberEpoch // demand it only once
+
+	default:
+		rt.advanceEviction(r, req, from)
+	}
+}
+
+// advanceEviction handles the heartbeat of a current member. It removes the member only once that has reported having
+// no partitions, because the new coordinator may then assign them to others.
+func (rt *Router) advanceEviction(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from side) {
+	key := keyOf(req.Group, req.MemberID)
+	member := rt.consumers[key]
+	if member == nil {
+		member = rt.trackConsumer(key, consuming)
+	}
+
+	if from == upstreamSide && member.risksFencing(req) {
+		// The demand is made only once for each epoch, so a member that ignores it keeps its session.
+		member.expectEpoch(req.MemberEpoch)
 		rt.demandFullHeartbeat(r)
-	case m == nil || !m.evicting:
-		m = rt.trackMember(key)
-		m.evicting = true
-		rt.askToRevoke(r, req.Group, m, from)
-	case (m.revoked || req.Topics != nil) && !ownership.ReportsPartitions(req):
-		if m.revoked = true; rt.waitsForOthers(req) {
-			rt.askToRevoke(r, req.Group, m, from)
-			break
-		}
+		return
+	}
+
+	// What the member reports counts only after an empty assignment. It may be about to apply an earlier one.
+	if !member.isBeingEvicted() {
+		member = rt.trackConsumer(key, revoking)
+		rt.askToRevoke(r, req.Group, member, from)
+		return
+	}
+
+	member.recordRevocation(req)
+	if member.stage == revoked && !rt.waitsForOthers(req) {
 		rt.removeConsumer(r, req, from, nil)
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
-	case req.Topics == nil && m.delivery.DemandReport(time.Now()):
-		// A member that had no partitions has nothing to acknowledge, so it would never report.
-		rt.demandFullHeartbeat(r)
-	default:
-		if req.Topics != nil {
-			m.revoked = false
-			m.delivery.Reported(false)
-		}
-		rt.askToRevoke(r, req.Group, m, from)
+		return
 	}
+
+	// A member that had no partitions has nothing to acknowledge, so it would never report by itself.
+	if member.stage == revoking && omitsPartitions(req) {
+		isDue := member.delivery.DemandReport(time.Now())
+		if isDue {
+			rt.demandFullHeartbeat(r)
+			return
+		}
+	}
+	rt.askToRevoke(r, req.Group, member, from)
 }
 
 // waitsForOthers reports whether a member that has revoked its partitions stays in its group for now. An automatic
 // handover removes no member until all have revoked theirs. Otherwise a hung member would be assigned the partitions of
 // those that have left, and keep them when the handover is cancelled.
 func (rt *Router) waitsForOthers(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
-	if rt.loop.Machine().Owner(req.Group).IsAutomaticHandover() {
-		for reader := range rt.state().Readers(req.Group) {
-			if reader.ID != req.MemberID {
-				return true
-			}
+	if !rt.loop.Machine().Owner(req.Group).IsAutomaticHandover() {
+		return false
+	}
+	for reader := range rt.state().Readers(req.Group) {
+		if reader.ID != req.MemberID {
+			return true
 		}
 	}
 	return false
 }
 
-// askToRevoke has the old coordinator handle a member's heartbeat, and responds with an empty assignment.
-func (rt *Router) askToRevoke(r *queue.Request, id string, m *consumerMember, from ownership.Phase) {
-	if from == ownership.Returning {
-		rt.askOwner(r, id, from, assignNothing)
+// askToRevoke responds to a heartbeat with an empty assignment. The old coordinator still handles the heartbeat, so that
+// the member keeps its session and can commit.
+func (rt *Router) askToRevoke(r *queue.Request, id string, member *consumerMember, from side) {
+	if from == localSide {
+		rt.serveAndRewrite(r, id, from, assignNothing)
 		return
 	}
-	m.epoch = 0 // unknown until the upstream has responded
+
+	member.expectEpoch(unknownEpoch)
 	noteEpoch := func(response kmsg.Response, err error) {
-		if beat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && err == nil && beat.ErrorCode == 0 {
-			m.epoch = beat.MemberEpoch
+		if resp, succeeded := successfulHeartbeat(response, err); succeeded {
+			member.expectEpoch(resp.MemberEpoch)
 		}
 	}
 	rt.relayAs(r, id, relaying{verdict: ownership.Relay, rewrite: assignNothing, then: noteEpoch})
 }
 
 // removeConsumer is removeMember for the sender of a heartbeat.
-func (rt *Router) removeConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from ownership.Phase,
-	respond func()) {
-	delete(rt.members, keyOf(req.Group, req.MemberID))
-	member := req.MemberID
-	if req.MemberEpoch == 0 && req.InstanceID != nil {
-		member = "" // match by instance id only: a restarted process has a new member id
+func (rt *Router) removeConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from side, respond func()) {
+	delete(rt.consumers, keyOf(req.Group, req.MemberID))
+
+	// A restarted process has a new member id, so a static member that joins is matched by its instance id alone.
+	memberID := req.MemberID
+	if isJoin(req) && req.InstanceID != nil {
+		memberID = ""
 	}
-	rt.removeMember(r, req.Group, member, req.InstanceID, from, respond)
+	rt.removeMember(r, req.Group, memberID, req.InstanceID, from, respond)
 }
 
-// assignNothing rewrites a heartbeat response so that the member revokes all its partitions.
+// assignNothing rewrites a heartbeat response so that the member revokes all its partitions, and reports that soon.
 func assignNothing(response kmsg.Response) {
 	beat := response.(*kmsg.ConsumerGroupHeartbeatResponse)
-	if rejoinIfGroupMissing(beat); beat.ErrorCode == 0 {
-		beat.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
-		beat.HeartbeatIntervalMillis = min(beat.HeartbeatIntervalMillis, quirks.MigrationIntervalMillis)
+	if beat.ErrorCode != 0 {
+		rejoinIfGroupMissing(beat)
+		return
 	}
+	beat.Assignment = &assignment{}
+	beat.HeartbeatIntervalMillis = min(beat.HeartbeatIntervalMillis, quirks.MigrationIntervalMillis)
 }
 
 // rejoinIfGroupMissing makes a member that missed a migration rejoin if the upstream does not know its group. Java

@@ -17,10 +17,10 @@ import (
 func (rt *Router) describeUnimported(r *queue.Request, id string) (serve bool) {
 	// A large request is served in pieces, one after another. They must not all wait for a broker that hangs.
 	queuedBehindTimeout := r.Wait.Waited && r.Wait.Since.Before(rt.describeTimedOutAt)
-	if queuedBehindTimeout || rt.relayed >= maxRelayed {
+	if queuedBehindTimeout || rt.relaysInFlight >= maxRelayed {
 		return true
 	}
-	rt.relayed++
+	rt.relaysInFlight++
 	var resp *kmsg.DescribeGroupsResponse
 	sentAt := time.Now()
 	rt.sessions.RunAsync(r, func(ctx context.Context) {
@@ -33,7 +33,7 @@ func (rt *Router) describeUnimported(r *queue.Request, id string) (serve bool) {
 		}
 		resp = response.(*kmsg.DescribeGroupsResponse)
 	}, func() {
-		rt.relayed--
+		rt.relaysInFlight--
 		if time.Since(sentAt) >= probeTimeout {
 			rt.describeTimedOutAt = time.Now()
 		}

@@ -1,9 +1,6 @@
 package router
 
 import (
-	"crypto/sha256"
-	"time"
-
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -16,86 +13,38 @@ import (
 // failover, a cancelled migration. So the router repeats a member's last assignment until the member has reported it.
 // When the router does not know that assignment it demands a full heartbeat, which makes the upstream send it again.
 
-// maxTrackedMembers limits each map of members. Evicting a KIP-848 member only costs it a full heartbeat. An evicted
-// classic member is not told to rejoin if its migration is cancelled.
-const maxTrackedMembers = 1 << 14
-
-type assignment = kmsg.ConsumerGroupHeartbeatResponseAssignment
-
-// memberKey identifies a member of a group. It is a hash because clients choose the ids, of up to 32 KiB each.
-type memberKey [sha256.Size]byte
-
-func keyOf(groupID, memberID string) memberKey {
-	return sha256.Sum256([]byte(groupID + "\x00" + memberID))
-}
-
-// consumerMember is a KIP-848 member of a group that is migrating or owned by the upstream cluster.
-type consumerMember struct {
-	evicting   bool        // it was told to revoke everything, for a migration
-	revoked    bool        // it has done so
-	assignment *assignment // the last one from the upstream; nil if unknown
-	delivery   group.Delivery
-	// epoch is the one expected in its next heartbeat, or 0 if that is unknown. A member with another epoch may have
-	// missed a response, and is asked for a full heartbeat.
-	epoch int32
-
-	inFlight   int  // relayed heartbeats without a response
-	overlapped bool // several were in flight, so their order at the upstream is unknown
-}
-
-// trackMember starts tracking a member from scratch.
-func (rt *Router) trackMember(key memberKey) *consumerMember {
-	m := &consumerMember{}
-	putBounded(&rt.members, key, m)
-	return m
-}
-
-// putBounded stores a value in a map that may be nil. If the map grows too large, it evicts some other member.
-func putBounded[V any](members *map[memberKey]V, key memberKey, value V) {
-	if *members == nil {
-		*members = map[memberKey]V{}
-	}
-	(*members)[key] = value
-	for victim := range *members {
-		if len(*members) <= maxTrackedMembers {
-			break
-		} else if victim != key {
-			delete(*members, victim)
-		}
-	}
-}
+// isJoin and isLeave tell the purpose of a heartbeat from its epoch (KIP-848).
+func isJoin(req *kmsg.ConsumerGroupHeartbeatRequest) bool  { return req.MemberEpoch == 0 }
+func isLeave(req *kmsg.ConsumerGroupHeartbeatRequest) bool { return req.MemberEpoch < 0 }
 
 // relayHeartbeat relays the heartbeat of a group that the upstream cluster owns.
 func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest) {
+	how := relaying{verdict: ownership.Relay}
+
+	// There is nothing to track for a member that leaves, or has yet to get its id from the coordinator.
 	key := keyOf(req.Group, req.MemberID)
-	if req.MemberEpoch < 0 || req.MemberID == "" {
-		delete(rt.members, key)
-		rt.relayAs(r, req.Group, relaying{verdict: ownership.Relay})
+	if isLeave(req) || req.MemberID == "" {
+		delete(rt.consumers, key)
+		rt.relayAs(r, req.Group, how)
 		return
 	}
-	m := rt.members[key]
-	if m == nil || m.evicting {
-		m = rt.trackMember(key)
+
+	// A member whose eviction is over has had empty assignments, and needs the real one again.
+	member := rt.consumers[key]
+	if member == nil || member.isBeingEvicted() {
+		member = rt.trackConsumer(key, consuming)
 	}
-	if req.MemberEpoch > 0 && !group.IsFullHeartbeat(req) && m.needsFullHeartbeat(req) {
-		rt.demandFullHeartbeat(r)
-		return
-	}
-	m.epoch = 0 // unknown until the upstream has responded
-	m.inFlight++
-	m.overlapped = m.overlapped || m.inFlight > 1
-	then := func(response kmsg.Response, err error) {
-		m.inFlight--
-		resp, _ := response.(*kmsg.ConsumerGroupHeartbeatResponse)
-		if err != nil || resp.ErrorCode != 0 || m.overlapped {
-			m.forgetAssignment()
-			m.overlapped = m.inFlight > 0
+	if !isJoin(req) && !group.IsFullHeartbeat(req) {
+		admitted := member.admit(req)
+		if !admitted {
+			rt.demandFullHeartbeat(r)
 			return
 		}
-		m.repeatAssignment(req, resp)
 	}
-	how := relaying{verdict: ownership.Relay, then: then}
-	if req.MemberEpoch > 0 {
+
+	member.startHeartbeat()
+	how.then = func(response kmsg.Response, err error) { member.finishHeartbeat(req, response, err) }
+	if !isJoin(req) {
 		how.rewrite = rejoinIfGroupMissing
 	}
 	rt.relayAs(r, req.Group, how)
@@ -107,77 +56,30 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 func repeatStaticJoin(send func(kmsg.Request) (kmsg.Response, error), join *kmsg.ConsumerGroupHeartbeatRequest,
 	rejection kmsg.Response) (kmsg.Response, error) {
 	leave := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	leave.Version, leave.Group, leave.MemberID = join.Version, join.Group, join.MemberID
-	leave.InstanceID, leave.MemberEpoch = join.InstanceID, group.StaticLeaveEpoch
+	leave.Version = join.Version
+	leave.Group = join.Group
+	leave.MemberID = join.MemberID
+	leave.InstanceID = join.InstanceID
+	leave.MemberEpoch = group.StaticLeaveEpoch
 	left, err := send(leave)
 	if err != nil {
 		return nil, err
 	}
-	switch err := kerr.ErrorForCode(api.FirstError(left)); {
-	case err == nil:
+
+	leaveErr := kerr.ErrorForCode(api.FirstError(left))
+	switch {
+	case leaveErr == nil:
 		return send(join)
-	case kerr.IsRetriable(err):
+	case kerr.IsRetriable(leaveErr):
+		// The client gets this error in place of the fatal one, and joins again.
 		return left, nil
+	default:
+		// The instance id really is another member's.
+		return rejection, nil
 	}
-	return rejection, nil
 }
 
 // demandFullHeartbeat fails a heartbeat with a retriable error, after which clients send all fields again.
 func (rt *Router) demandFullHeartbeat(r *queue.Request) {
 	rt.loop.Fail(r, kerr.NotCoordinator.Code)
-}
-
-func (m *consumerMember) needsFullHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
-	if req.MemberEpoch != m.epoch && req.Topics == nil {
-		m.forgetAssignment() // the upstream accepts the previous epoch only together with the member's partitions
-	}
-	return (m.assignment == nil || req.Topics == nil) && m.delivery.DemandReport(time.Now())
-}
-
-func (m *consumerMember) forgetAssignment() {
-	if m.assignment != nil {
-		m.assignment, m.delivery = nil, group.Delivery{}
-	}
-}
-
-// repeatAssignment records a successful heartbeat, and adds the assignment to resp unless the member has reported it.
-func (m *consumerMember) repeatAssignment(req *kmsg.ConsumerGroupHeartbeatRequest,
-	resp *kmsg.ConsumerGroupHeartbeatResponse) {
-	m.epoch = resp.MemberEpoch
-	if resp.Assignment != nil {
-		m.assignment = resp.Assignment
-		m.delivery.Changed(time.Now())
-	}
-	if m.assignment == nil {
-		return
-	}
-	if req.Topics != nil {
-		m.delivery.Reported(reportsExactly(req, m.assignment))
-	}
-	if !m.delivery.Confirmed() {
-		resp.Assignment = m.assignment
-	}
-}
-
-// reportsExactly reports whether a heartbeat lists the partitions of an assignment and no others.
-func reportsExactly(req *kmsg.ConsumerGroupHeartbeatRequest, a *assignment) bool {
-	type partition struct {
-		topic [16]byte
-		index int32
-	}
-	missing := map[partition]bool{}
-	for _, t := range a.Topics {
-		for _, p := range t.Partitions {
-			missing[partition{t.TopicID, p}] = true
-		}
-	}
-	for _, t := range req.Topics {
-		for _, p := range t.Partitions {
-			if !missing[partition{t.TopicID, p}] {
-				return false
-			}
-			delete(missing, partition{t.TopicID, p})
-		}
-	}
-	return len(missing) == 0
 }

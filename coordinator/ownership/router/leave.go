@@ -3,8 +3,6 @@ package router
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -37,55 +35,86 @@ const (
 	recordInterval  = 5 * time.Second        // between updates of the records, or attempts at one
 )
 
-// pendingLeaves holds LeaveGroup requests whose outcome is unknown. Each context ends when its request has been
-// answered or counts as lost.
-type pendingLeaves map[ownership.Removal]context.Context
-
-func (p pendingLeaves) has(r ownership.Removal) bool { return p[r] != nil && p[r].Err() == nil }
-
-// removalsOf returns a key for each id by which a LeaveGroup can match a member. A static member needs both, because a
-// heartbeat may omit its instance id, and a restart changes its member id.
-func removalsOf(groupID, member string, instance *string) (removals []ownership.Removal) {
-	if member != "" {
-		removals = append(removals, ownership.Removal(keyOf(groupID, member)))
-	}
-	if instance != nil {
-		removals = append(removals, ownership.Removal(keyOf(groupID, "\x00"+*instance)))
-	}
-	return removals
-}
+// minStaticLeaveVersion is the first LeaveGroup version that can name an instance id (KIP-345).
+const minStaticLeaveVersion = 3
 
 // removeMember removes a member that owns no partitions from its group's old coordinator. If respond is not nil,
 // removeMember calls it once the local removal is replicated, or as startLeave describes. Until then a failover makes
 // the proxy resend r. If the local removal fails, removeMember fails r instead.
-func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from ownership.Phase,
-	respond func()) {
+func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from side, respond func()) {
 	delete(rt.evicting, keyOf(id, member))
+
 	leave := kmsg.NewPtrLeaveGroupRequest()
-	leave.Version, leave.Group, leave.MemberID = 3, id, member
+	leave.Version = minStaticLeaveVersion
+	leave.Group = id
+	leave.MemberID = member
 	leave.Members = []kmsg.LeaveGroupRequestMember{
 		{MemberID: member, InstanceID: instance, Reason: new(group.MigrationReason)},
 	}
-	if from == ownership.Returning {
-		rt.executeFor(r, leave, func(response kmsg.Response, err error) {
-			switch code := api.FirstError(response); {
-			case respond == nil:
-			case err != nil:
-				r.Done(nil, err)
-			case code == api.TimeoutCode(leave), code == kerr.UnknownServerError.Code: // it may still be a member
-				rt.loop.Fail(r, api.TimeoutCode(r.Body))
-			default:
-				respond()
-			}
-		})
+	if from == localSide {
+		rt.leaveLocally(r, leave, respond)
 		return
 	}
+
 	done := func() {}
 	if respond != nil {
 		resume := rt.sessions.Await(r)
 		done = func() { resume(respond) }
 	}
 	rt.startLeave(r.Client.ID, leave, removalsOf(id, member, instance), done)
+}
+
+// leaveLocally is the part of removeMember for the local coordinator.
+func (rt *Router) leaveLocally(r *queue.Request, leave *kmsg.LeaveGroupRequest, respond func()) {
+	rt.executeFor(r, leave, func(response kmsg.Response, err error) {
+		// In this case the caller deals with r, and does not wait for the outcome.
+		if respond == nil {
+			return
+		}
+		if err != nil {
+			r.Done(nil, err)
+			return
+		}
+
+		code := api.FirstError(response)
+		mayStillBeMember := code == api.TimeoutCode(leave) || code == kerr.UnknownServerError.Code
+		if mayStillBeMember {
+			rt.loop.Fail(r, api.TimeoutCode(r.Body))
+			return
+		}
+		respond()
+	})
+}
+
+// upstreamLeave is a LeaveGroup of our own on its way to the upstream coordinator.
+type upstreamLeave struct {
+	request  *kmsg.LeaveGroupRequest
+	clientID string
+	removals []ownership.Removal
+	term     uint64
+
+	startedAt time.Time
+	sendBy    time.Time   // no attempt starts later
+	lost      *time.Timer // ends the member's wait, always leaveTimeout-leaveSendWindow after sendBy
+}
+
+// record stores the removals for the next active sidecar, which must then wait for the whole leaveTimeout.
+func (l *upstreamLeave) record(editor group.Editor) {
+	const waited = 0
+	for _, removal := range l.removals {
+		removal.Record(editor, waited)
+	}
+}
+
+// extend restarts the time for sending, together with the wait that keeps the member from rejoining meanwhile.
+func (l *upstreamLeave) extend() {
+	l.sendBy = time.Now().Add(leaveSendWindow)
+	l.lost.Reset(leaveTimeout)
+}
+
+// backoff returns the pause before the next attempt. It grows by a second for every 30 s of failures.
+func (l *upstreamLeave) backoff() time.Duration {
+	return min(leaveBackoff+time.Since(l.startedAt)/30, maxLeaveBackoff)
 }
 
 // startLeave records a LeaveGroup and then sends it, in the background. If it cannot be sent in time, the member's
@@ -95,70 +124,92 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 // it is also called after maxLeaveWait. It must be safe to call twice, from any goroutine.
 func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []ownership.Removal,
 	done func()) {
-	term, active, began := rt.loop.Term(), rt.sessions.Context(), time.Now()
-	ctx, finish := context.WithCancel(active)
-	sendBy, lost := began.Add(leaveSendWindow), time.AfterFunc(leaveTimeout, finish)
-	for _, removal := range removals {
-		rt.leaves[removal] = ctx
-	}
-	record := func(ed group.Editor) {
-		for _, removal := range removals {
-			removal.Record(ed, 0)
-		}
+	active := rt.sessions.Context()
+	inFlight, finish := context.WithCancel(active)
+	rt.leaves.add(inFlight, removals)
+
+	now := time.Now()
+	l := &upstreamLeave{
+		request:   leave,
+		clientID:  clientID,
+		removals:  removals,
+		term:      rt.loop.Term(),
+		startedAt: now,
+		sendBy:    now.Add(leaveSendWindow),
+		lost:      time.AfterFunc(leaveTimeout, finish),
 	}
 	go func() {
 		defer panics.Recover(rt.loop.Abort)
-		defer lost.Stop()
-		answered := len(removals) == 0 // the request names no member
-		for first := true; !answered && time.Now().Before(sendBy) && ctx.Err() == nil; first = false {
-			err := rt.loop.Change(term, record)
-			if first {
-				time.AfterFunc(maxLeaveWait, done)
-			}
-			if err == nil {
-				err = rt.leaveUpstream(ctx, clientID, leave, sendBy)
-				if err != nil && !api.IsRejection(err) && time.Since(began) < maxLeaveOutage {
-					sendBy = time.Now().Add(leaveSendWindow) // isLeaving keeps the member from rejoining meanwhile
-					lost.Reset(leaveTimeout)
-				}
-			}
-			if answered = err == nil; !answered {
-				rt.logger.Debug("failed to remove member from upstream group",
-					"group", leave.Group, "member", leave.MemberID, "err", err)
-				sleep(ctx, min(leaveBackoff+time.Since(began)/30, maxLeaveBackoff))
-			}
-		}
-		if done(); !answered {
-			<-ctx.Done()
+		defer l.lost.Stop()
+
+		settled := rt.deliverLeave(inFlight, l, done)
+		done()
+
+		// An attempt without a response may still arrive, so the member waits until it counts as lost.
+		if !settled {
+			<-inFlight.Done()
 		}
 		finish()
 		rt.loop.Wake(leave.Group)
-		rt.updateRemovals(active, term)
+		rt.updateRemovals(active, l.term)
 	}()
 }
 
-// leaveUpstream sends a LeaveGroup once, and returns an error if it should be sent again.
-func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kmsg.LeaveGroupRequest,
-	sendBy time.Time) error {
-	response, err := rt.upstream.Relay(ctx, clientID, leave.Group, leave, sendBy)
-	if err == nil {
-		if err = kerr.ErrorForCode(api.FirstError(response)); !kerr.IsRetriable(err) {
-			return nil
-		}
+// deliverLeave records and sends a LeaveGroup until it gets a final response. It reports false if time runs out first.
+func (rt *Router) deliverLeave(ctx context.Context, l *upstreamLeave, done func()) (settled bool) {
+	namesNoMember := len(l.removals) == 0
+	if namesNoMember {
+		return true
 	}
-	return err
+
+	for attempt := 1; ctx.Err() == nil && time.Now().Before(l.sendBy); attempt++ {
+		err := rt.loop.Change(l.term, l.record)
+
+		// The client waits at least for the first attempt at the record, so that a failover before it resends its request.
+		if attempt == 1 {
+			time.AfterFunc(maxLeaveWait, done)
+		}
+
+		if err == nil {
+			err = rt.sendLeave(ctx, l)
+			if err == nil {
+				return true
+			}
+			isOutage := !api.IsRejection(err)
+			if isOutage && time.Since(l.startedAt) < maxLeaveOutage {
+				l.extend()
+			}
+		}
+
+		rt.logger.Debug("failed to remove member from upstream group",
+			"group", l.request.Group, "member", l.request.MemberID, "err", err)
+		sleep(ctx, l.backoff())
+	}
+	return false
+}
+
+// sendLeave sends a LeaveGroup once, and returns an error only if it should be sent again.
+func (rt *Router) sendLeave(ctx context.Context, l *upstreamLeave) error {
+	response, err := rt.upstream.Relay(ctx, l.clientID, l.request.Group, l.request, l.sendBy)
+	if err != nil {
+		return err
+	}
+	if err := kerr.ErrorForCode(api.FirstError(response)); kerr.IsRetriable(err) {
+		return err
+	}
+	return nil
 }
 
 // inheritLeaves starts an activation with the LeaveGroup requests that earlier ones may have left in flight.
 func (rt *Router) inheritLeaves() {
-	rt.leaves, rt.inheritedLeaves = pendingLeaves{}, map[ownership.Removal]time.Time{}
-	for r, waited := range ownership.Removals(rt.state()) {
-		rt.inheritedLeaves[r] = time.Now().Add(leaveTimeout - waited)
-	}
-	if len(rt.inheritedLeaves) == 0 {
+	rt.leaves = loadPendingLeaves(rt.state())
+	if !rt.leaves.hasInherited() {
 		return
 	}
-	active, term := rt.sessions.Context(), rt.loop.Term()
+
+	// The progress of the wait is recorded, so that a further failover does not restart it.
+	active := rt.sessions.Context()
+	term := rt.loop.Term()
 	go func() {
 		defer panics.Recover(rt.loop.Abort)
 		for range leaveTimeout / recordInterval {
@@ -172,19 +223,11 @@ func (rt *Router) inheritLeaves() {
 // succeeds or the activation ends, because a leftover record would hold back a healthy member after the next failover.
 // It must not be called on the event loop.
 func (rt *Router) updateRemovals(active context.Context, term uint64) {
-	update := func(ed group.Editor) {
-		maps.DeleteFunc(rt.leaves, func(r ownership.Removal, _ context.Context) bool { return !rt.leaves.has(r) })
-		for r := range ownership.Removals(rt.state()) {
-			switch left := time.Until(rt.inheritedLeaves[r]); {
-			case rt.leaves.has(r):
-			case left > 0: // rounded, so that most calls change no record
-				r.Record(ed, (leaveTimeout - left).Truncate(recordInterval))
-			default:
-				r.Delete(ed)
-			}
+	update := func(editor group.Editor) { rt.leaves.updateRecords(rt.state(), editor) }
+	for active.Err() == nil {
+		if err := rt.loop.Change(term, update); err == nil {
+			return
 		}
-	}
-	for active.Err() == nil && rt.loop.Change(term, update) != nil {
 		sleep(active, recordInterval)
 	}
 }
@@ -197,39 +240,55 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// isLeaving reports whether a request must not proceed because its member's LeaveGroup may still reach the upstream.
-// An inherited one does not hold up a migration that continues: it may never have been sent, so it is sent again.
+// isLeaving reports whether a request must not proceed because its member's LeaveGroup may still reach the upstream,
+// and would then remove a member that has rejoined and is reading.
 func (rt *Router) isLeaving(body kmsg.Request, id string) bool {
-	if len(rt.leaves)+len(rt.inheritedLeaves) == 0 || rt.phaseOf(id) == ownership.Local {
+	if rt.leaves.isEmpty() {
 		return false
 	}
+	phase := rt.phaseOf(id)
+	if phase == ownership.Local {
+		return false
+	}
+
+	// An inherited request does not hold up a migration that continues. It may never have been sent, so it is sent again.
+	checkInherited := phase == ownership.Upstream
+
 	var removals []ownership.Removal
-	checkInherited := rt.phaseOf(id) == ownership.Upstream
 	switch req := body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
 	case *kmsg.JoinGroupRequest:
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
-		// A member with partitions has rejoined under an older version.
+
+		// A member with partitions has already rejoined, under an older version that ignores the records.
 		checkInherited = checkInherited && !ownsPartitions(req)
 	}
-	return slices.ContainsFunc(removals, func(r ownership.Removal) bool {
-		return rt.leaves.has(r) || checkInherited && time.Now().Before(rt.inheritedLeaves[r])
-	})
+
+	for _, removal := range removals {
+		if rt.leaves.isInFlight(removal) {
+			return true
+		}
+		if checkInherited && rt.leaves.inheritedFor(removal) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // checkInheritedLeaves returns an error if a member of a local group would have to wait before it could join upstream.
 func (rt *Router) checkInheritedLeaves(id string) error {
-	if len(rt.inheritedLeaves) == 0 || rt.phaseOf(id) != ownership.Local {
+	if !rt.leaves.hasInherited() || rt.phaseOf(id) != ownership.Local {
 		return nil
 	}
+
 	described, _ := rt.state().Describe(id, rt.config.Topics)
-	for _, m := range described.Members {
-		for _, r := range removalsOf(id, m.ID, &m.Instance) {
-			if left := time.Until(rt.inheritedLeaves[r]); left > 0 {
+	for _, member := range described.Members {
+		for _, removal := range removalsOf(id, member.ID, &member.Instance) {
+			if remaining := rt.leaves.inheritedFor(removal); remaining > 0 {
 				return fmt.Errorf("%s could not join the upstream group yet, because a LeaveGroup request from "+
 					"before the last failover may still remove it; try again in %v",
-					m.MemberName, left.Round(time.Second))
+					member.MemberName, remaining.Round(time.Second))
 			}
 		}
 	}
@@ -243,11 +302,9 @@ func (rt *Router) waitForLeave(r *queue.Request, id string) {
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
 		return
 	}
-	d := rt.loop.Machine().WaitForMigration(time.Now(), rt.requestFor(r, id))
-	for _, at := range rt.inheritedLeaves { // they do not name a group to wake
-		if at.After(time.Now()) && at.Before(d.Until) {
-			d.Until = at
-		}
-	}
-	rt.carryOut(r, id, d)
+
+	// An inherited removal does not name its group, so nothing wakes the request when it expires.
+	decision := rt.loop.Machine().WaitForMigration(time.Now(), rt.requestFor(r, id))
+	decision.Until = rt.leaves.nextExpiry(decision.Until)
+	rt.carryOut(r, id, decision)
 }

@@ -202,7 +202,7 @@ func TestImpossibleMigrationIsReported(t *testing.T) {
 }
 
 // While the sidecars still have all offsets, a handover can be canceled, and evicted members get partitions again.
-func TestHandOverCanBeCanceled(t *testing.T) {
+func TestHandoverCanBeCanceled(t *testing.T) {
 	selected := tier.Sampler(4, 1)
 	for at := time.Duration(0); at < 3*time.Second; at += 300 * time.Millisecond {
 		if !selected() {
@@ -252,7 +252,7 @@ func TestMemberWithoutAssignmentRejoinsAfterCanceledMigration(t *testing.T) {
 }
 
 // The last sidecar releases all groups when it stops, including one in a handover. The upstream offsets then apply.
-func TestHandOverInterruptedByRestart(t *testing.T) {
+func TestHandoverInterruptedByRestart(t *testing.T) {
 	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
@@ -315,7 +315,7 @@ func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 }
 
 // After a canceled handover, the group stays local and is still mirrored.
-func TestUpstreamIsCurrentAfterCanceledHandOver(t *testing.T) {
+func TestUpstreamIsCurrentAfterCanceledHandover(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
@@ -380,7 +380,7 @@ func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 }
 
 // A local member owns its partitions until it returns and is evicted. Until then, no direct consumer may get them.
-func TestSlowHandOverKeepsDirectConsumersOut(t *testing.T) {
+func TestSlowHandoverKeepsDirectConsumersOut(t *testing.T) {
 	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
 		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
@@ -421,7 +421,7 @@ func TestAdoptionIsTransparentToNonMemberCommits(t *testing.T) {
 }
 
 // Nobody can commit during a handover, so it is canceled if the upstream rejects the offsets or is down.
-func TestRefusedHandOverIsCanceled(t *testing.T) {
+func TestRefusedHandoverIsCanceled(t *testing.T) {
 	for how, refuses := range map[string]func(*coordinatortest.Upstream){
 		"rejects the group's offsets: INVALID_COMMIT_OFFSET_SIZE": func(e *coordinatortest.Upstream) {
 			e.Reject("g", kerr.InvalidCommitOffsetSize.Code, coordinatortest.IsCommit)

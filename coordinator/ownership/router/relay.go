@@ -84,7 +84,7 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
 		return
 	}
-	rt.relayed++
+	rt.relaysInFlight++
 	rt.metrics.Add(tracing.RelayedRequests, 1)
 	term := rt.loop.Term()
 	how.mayBeAbandoned = asksForMemberID(r.Body) && r.HasWaited()
@@ -97,7 +97,7 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 			rt.exchange(ctx, term, r.Client.ID, id, &how, &out)
 		}
 	}, func() {
-		rt.relayed--
+		rt.relaysInFlight--
 		if how.then != nil {
 			how.then(out.response, out.err)
 		}
@@ -117,7 +117,7 @@ func (rt *Router) relayTimeout(r *queue.Request) (time.Duration, error) {
 		timeout = min(timeout, time.Until(r.Deadline))
 	}
 	switch {
-	case rt.relayed >= maxRelayed:
+	case rt.relaysInFlight >= maxRelayed:
 		return 0, errTooManyRelayed
 	case timeout <= 0:
 		return 0, context.DeadlineExceeded

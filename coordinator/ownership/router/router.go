@@ -85,18 +85,17 @@ type Router struct {
 
 // activation is the part of a Router that ends with an activation.
 type activation struct {
-	relayed  int                           // requests in flight to the upstream cluster
-	evicting map[memberKey]evictingMember  // evict.go
-	members  map[memberKey]*consumerMember // heartbeats.go
-	commits  map[int64][]*queue.Request    // unanswered transactional commits by producer, oldest first
+	relaysInFlight int
+	commits        map[int64][]*queue.Request // transactional commits without a response, by producer, oldest first
+	leaves         pendingLeaves
 
-	generations map[memberKey]int32  // of relayed classic members; clients without KIP-792 omit it when they rejoin
-	hosts       map[memberKey]string // hosts.go
+	// Members are added to these maps only with putBounded.
+	evicting    map[memberKey]evictingMember  // classic members that were told to rejoin
+	consumers   map[memberKey]*consumerMember // KIP-848 members that are relayed or being evicted
+	generations map[memberKey]int32           // of relayed classic members
+	hosts       map[memberKey]string          // of relayed members
 
 	describeTimedOutAt time.Time // when describeUnimported last got no response in time
-
-	leaves          pendingLeaves                   // sent by this activation
-	inheritedLeaves map[ownership.Removal]time.Time // sent by earlier ones, and when each counts as lost
 }
 
 // New returns a Router.
