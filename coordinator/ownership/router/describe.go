@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -20,25 +21,28 @@ func (rt *Router) describeUnimported(r *queue.Request, id string) (serve bool) {
 	if queuedBehindTimeout || rt.relaysInFlight >= maxRelayed {
 		return true
 	}
-	rt.relaysInFlight++
+
 	var resp *kmsg.DescribeGroupsResponse
-	sentAt := time.Now()
-	rt.sessions.RunAsync(r, func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-		defer cancel()
-		response, err := rt.send(ctx, 0, r.Client.ID, id, r.Body, false)
-		if err != nil {
-			rt.logger.Debug("failed to relay request", "group", id, "err", err)
+	e := rt.newExchange(r, id, relaying{verdict: ownership.TryUpstream})
+	describe := func(ctx context.Context) {
+		e.run(ctx, probeTimeout)
+		if e.err != nil {
+			rt.logger.Debug("failed to relay request", "group", id, "err", e.err)
 			return
 		}
-		resp = response.(*kmsg.DescribeGroupsResponse)
-	}, func() {
+		resp = e.response.(*kmsg.DescribeGroupsResponse)
+	}
+
+	rt.relaysInFlight++
+	sentAt := time.Now()
+	rt.sessions.RunAsync(r, describe, func() {
 		rt.relaysInFlight--
 		if time.Since(sentAt) >= probeTimeout {
 			rt.describeTimedOutAt = time.Now()
 		}
+
 		// Only the local coordinator knows how to report a missing group if the upstream cluster lacks the version.
-		if resp == nil || len(resp.Groups) == 0 || api.FirstError(resp) != 0 || resp.Groups[0].State == "Dead" {
+		if !describesExistingGroup(resp) {
 			rt.executeFor(r, r.Body, r.Done)
 			return
 		}
@@ -49,6 +53,14 @@ func (rt *Router) describeUnimported(r *queue.Request, id string) (serve bool) {
 	return false
 }
 
+// describesExistingGroup reports whether resp, which may be nil, has found its group. Kafka calls a missing one Dead.
+func describesExistingGroup(resp *kmsg.DescribeGroupsResponse) bool {
+	if resp == nil || len(resp.Groups) == 0 {
+		return false
+	}
+	return api.FirstError(resp) == 0 && resp.Groups[0].State != "Dead"
+}
+
 // hidePlaceholders removes placeholder members, and a group without others becomes Empty. It goes by the client id
 // because versions before 4 have no instance id.
 func hidePlaceholders(resp *kmsg.DescribeGroupsResponse) {
@@ -56,10 +68,15 @@ func hidePlaceholders(resp *kmsg.DescribeGroupsResponse) {
 		return strings.HasPrefix(m.ClientID, api.SidecarClientIDPrefix)
 	}
 	for i := range resp.Groups {
-		if g := &resp.Groups[i]; slices.ContainsFunc(g.Members, isPlaceholder) {
-			if g.Members = slices.DeleteFunc(g.Members, isPlaceholder); len(g.Members) == 0 {
-				g.State, g.Protocol = "Empty", ""
-			}
+		g := &resp.Groups[i]
+		if !slices.ContainsFunc(g.Members, isPlaceholder) {
+			continue
+		}
+
+		g.Members = slices.DeleteFunc(g.Members, isPlaceholder)
+		if len(g.Members) == 0 {
+			g.State = "Empty"
+			g.Protocol = ""
 		}
 	}
 }

@@ -14,10 +14,18 @@ import (
 // A Java consumer may send its second join only when the application next polls. If that is too late, it gets
 // UNKNOWN_MEMBER_ID and starts again. Its new join has not waited, so it keeps its timeout.
 
+// minMemberIDVersion is the first JoinGroup version with KIP-394.
+const minMemberIDVersion = 4
+
 // asksForMemberID reports whether req is a JoinGroup to which Kafka responds with MEMBER_ID_REQUIRED.
 func asksForMemberID(req kmsg.Request) bool {
 	join, ok := req.(*kmsg.JoinGroupRequest)
-	return ok && join.Version >= 4 && join.MemberID == "" && join.InstanceID == nil
+	if !ok || join.Version < minMemberIDVersion {
+		return false
+	}
+
+	// Kafka adds a static member at its first join.
+	return join.MemberID == "" && join.InstanceID == nil
 }
 
 // joinWithShortSession sends such a join with a short session timeout. If the upstream cluster rejects that timeout, it
@@ -30,10 +38,12 @@ func joinWithShortSession(send func(kmsg.Request) (kmsg.Response, error),
 	if err != nil {
 		return nil, err
 	}
+
 	switch joined := response.(*kmsg.JoinGroupResponse); joined.ErrorCode {
 	case kerr.InvalidSessionTimeout.Code:
 		return send(join)
-	case 0: // a broker without KIP-394 has added the member, with the wrong timeout
+	case 0:
+		// A broker without KIP-394 has added the member, with the wrong timeout.
 		if _, err := send(&kmsg.LeaveGroupRequest{Group: join.Group, MemberID: joined.MemberID}); err != nil {
 			return nil, err
 		}

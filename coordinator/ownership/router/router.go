@@ -229,17 +229,6 @@ func (rt *Router) updateFor(r *queue.Request, f func(now time.Time, m *ownership
 	return active
 }
 
-func isStreamsJoin(req kmsg.Request) bool {
-	beat, ok := req.(*kmsg.StreamsGroupHeartbeatRequest)
-	return ok && beat.MemberEpoch == 0
-}
-
-func (rt *Router) recordRejection(req kmsg.Request, by *group.Client, d ownership.Decision) {
-	rejection := group.NewRejection(req, by, d.Code, d.Reason)
-	rejection.Why, rejection.Hint = d.Problem.Cause, d.Problem.Hint
-	rt.loop.Refused(rejection)
-}
-
 func (rt *Router) state() *group.State { return rt.loop.State() }
 
 func (rt *Router) phaseOf(id string) ownership.Phase { return rt.loop.Machine().Owner(id).Phase }

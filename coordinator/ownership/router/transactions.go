@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -17,29 +16,15 @@ import (
 const minTxnMemberVersion = 3
 
 // relayOffsets relays a fetch or a transactional commit of a group whose members the upstream cluster does not know.
-// The commit names the placeholder instead.
 func (rt *Router) relayOffsets(r *queue.Request, id string, claim ownership.Claim) {
 	how := relaying{verdict: ownership.RelayOffsets}
 	switch req := r.Body.(type) {
 	case *kmsg.TxnOffsetCommitRequest:
-		commit := *req
-		commit.MemberID, commit.Generation, commit.InstanceID = claim.MemberID, claim.Generation, new(rt.mirror.Instance())
-		commit.Version = max(commit.Version, minTxnMemberVersion)
-		how.body, how.claim = &commit, claim
-		how.rewrite = func(resp kmsg.Response) {
-			if quirks.ExitsOnLoading(req) && api.HasError(resp, kerr.CoordinatorLoadInProgress.Code) {
-				failed := api.ErrorResponse(req, kerr.CoordinatorNotAvailable.Code).(*kmsg.TxnOffsetCommitResponse)
-				*resp.(*kmsg.TxnOffsetCommitResponse) = *failed
-			}
-			resp.SetVersion(req.Version)
-		}
+		how.body = rt.asPlaceholder(req, claim)
+		how.claim = claim
+		how.rewrite = func(resp kmsg.Response) { adaptCommitResponse(req, resp.(*kmsg.TxnOffsetCommitResponse)) }
 	case *kmsg.OffsetFetchRequest:
-		fetch := *req
-		fetch.Groups = slices.Clone(req.Groups)
-		for i := range fetch.Groups {
-			fetch.Groups[i].MemberID, fetch.Groups[i].MemberEpoch = nil, -1
-		}
-		how.body = &fetch
+		how.body = withoutMember(req)
 		how.rewrite = func(resp kmsg.Response) {
 			// Some other brokers return this until the placeholder has joined. Kafka returns no offsets.
 			if api.FirstError(resp) == kerr.GroupIDNotFound.Code {
@@ -50,10 +35,41 @@ func (rt *Router) relayOffsets(r *queue.Request, id string, claim ownership.Clai
 	rt.relayAs(r, id, how)
 }
 
+// asPlaceholder returns a copy of a commit in the placeholder's name. Kafka accepts it only while the claim is held.
+func (rt *Router) asPlaceholder(req *kmsg.TxnOffsetCommitRequest, claim ownership.Claim) *kmsg.TxnOffsetCommitRequest {
+	commit := *req
+	commit.Version = max(req.Version, minTxnMemberVersion)
+	commit.MemberID = claim.MemberID
+	commit.Generation = claim.Generation
+	commit.InstanceID = new(rt.mirror.Instance())
+	return &commit
+}
+
+// adaptCommitResponse gives the response to such a copy the client's own version, and an error that it can survive.
+func adaptCommitResponse(req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnOffsetCommitResponse) {
+	if quirks.ExitsOnLoading(req) && api.HasError(resp, kerr.CoordinatorLoadInProgress.Code) {
+		*resp = *api.ErrorResponse(req, kerr.CoordinatorNotAvailable.Code).(*kmsg.TxnOffsetCommitResponse)
+	}
+	resp.SetVersion(req.Version)
+}
+
+// withoutMember returns a copy of a fetch that names no member, because Kafka would not know a local one.
+func withoutMember(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRequest {
+	fetch := *req
+	fetch.Groups = slices.Clone(req.Groups)
+	for i := range fetch.Groups {
+		fetch.Groups[i].MemberID = nil
+		fetch.Groups[i].MemberEpoch = -1
+	}
+	return &fetch
+}
+
 // isProducersOldest reports whether a transactional commit is its producer's oldest unanswered one. A client whose
 // sidecar has stopped sends it again through another, and the original must not arrive in its next transaction.
 func (rt *Router) isProducersOldest(r *queue.Request) bool {
-	return slices.Index(rt.commits[r.Body.(*kmsg.TxnOffsetCommitRequest).ProducerID], r) <= 0
+	producer := r.Body.(*kmsg.TxnOffsetCommitRequest).ProducerID
+	hasOlder := slices.Index(rt.commits[producer], r) > 0
+	return !hasOlder
 }
 
 // orderCommit records the order in which each producer's transactional commits arrive. When one is answered, it wakes
@@ -63,15 +79,19 @@ func (rt *Router) orderCommit(r *queue.Request, req *kmsg.TxnOffsetCommitRequest
 	if rt.commits == nil {
 		rt.commits = map[int64][]*queue.Request{}
 	}
-	commits, done := rt.commits, r.Done // r may be answered after this activation
+
+	// The response may come after this activation, when rt.commits is another map.
+	commits := rt.commits
 	commits[producer] = append(commits[producer], r)
+
+	done := r.Done
 	r.Done = func(response kmsg.Response, err error) {
-		left := slices.DeleteFunc(commits[producer], func(other *queue.Request) bool { return other == r })
-		if len(left) == 0 {
+		waiting := slices.DeleteFunc(commits[producer], func(other *queue.Request) bool { return other == r })
+		if len(waiting) == 0 {
 			delete(commits, producer)
 		} else {
-			commits[producer] = left
-			rt.sessions.Wake(left[0].Body.(*kmsg.TxnOffsetCommitRequest).Group)
+			commits[producer] = waiting
+			rt.sessions.Wake(waiting[0].Body.(*kmsg.TxnOffsetCommitRequest).Group)
 		}
 		done(response, err)
 	}
@@ -86,38 +106,4 @@ func (rt *Router) AllowsTransactions(id string, by group.Client) bool {
 			ownership.RejectTransaction(ownership.NoTransactions, *problem))
 	}
 	return problem == nil
-}
-
-// TransactionDenied records the missing ACL, if that is why the upstream cluster has rejected a transaction's offsets.
-// It is safe for concurrent use.
-func (rt *Router) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {
-	switch code {
-	case kerr.GroupAuthorizationFailed.Code:
-		rt.recordMissingACL(id, by, code, "READ on the group")
-	case kerr.TransactionalIDAuthorizationFailed.Code:
-		rt.recordMissingACL(id, by, code, "WRITE on the transactional id "+group.Sanitize(transactionalID))
-	}
-}
-
-// recordDeniedTopic records the first topic of a transactional commit for which the sidecars lack an ACL, if any.
-func (rt *Router) recordDeniedTopic(id string, by group.Client, resp *kmsg.TxnOffsetCommitResponse) {
-	code := kerr.TopicAuthorizationFailed.Code
-	for _, t := range resp.Topics {
-		if len(t.Partitions) == 0 || t.Partitions[0].ErrorCode != code {
-			continue
-		}
-		acl := "READ on its topics"
-		if name, _ := rt.config.Topics.TopicName(t.TopicID); cmp.Or(t.Topic, name) != "" {
-			acl = "READ on the topic " + group.Sanitize(cmp.Or(t.Topic, name))
-		}
-		rt.recordMissingACL(id, by, code, acl)
-		return
-	}
-}
-
-func (rt *Router) recordMissingACL(id string, by group.Client, code int16, acl string) {
-	rt.recordRejection(&kmsg.TxnOffsetCommitRequest{Group: id}, &by, ownership.RejectTransaction(code, group.Problem{
-		Cause: missingACL,
-		Hint:  "grant " + acl,
-	}))
 }
