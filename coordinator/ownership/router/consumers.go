@@ -94,8 +94,8 @@ func (rt *Router) waitsForOthers(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
 	return false
 }
 
-// askToRevoke responds to a heartbeat with an empty assignment. The old coordinator still handles the heartbeat, so that
-// the member keeps its session and can commit.
+// askToRevoke responds to a heartbeat with an empty assignment. The old coordinator still handles the heartbeat, so
+// that the member keeps its session and can commit.
 func (rt *Router) askToRevoke(r *queue.Request, id string, member *consumerMember, from side) {
 	if from == localSide {
 		rt.serveAndRewrite(r, id, from, assignNothing)

@@ -20,43 +20,39 @@ import (
 var (
 	errUnusedGroup = errors.New("no consumer has used the group through the sidecars recently; start one first")
 	errImporting   = errors.New("the sidecars are comparing the group with the upstream cluster after losing contact")
+	errDiskFull    = errors.New("the disk is full")
 )
 
-// control serves a command.ControlRequest.
+// control serves a command.ControlRequest. It runs the command, if there is one, and responds with a description of the
+// group.
 func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
-	now, resource := time.Now(), &req.Resources[0]
-	id, resp := resource.ResourceName, req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+	now := time.Now()
+	id := req.Resources[0].ResourceName
+	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{
 		{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: id},
 	}
-	result, reply := &resp.Resources[0], group.Reply{Response: resp, ReadBarrier: true}
+	reply := group.Reply{Response: resp, ReadBarrier: true}
+
 	cmd, err := parseCommand(req)
-	if cmd != nil && err == nil {
-		err = rt.checkControl(now, id, cmd)
+	if cmd != nil {
+		err = rt.runCommand(now, &r.Client, req, cmd)
+
+		// A command is acknowledged only once every in-sync replica has it.
+		reply.AcksEarlier = err == nil && !req.ValidateOnly
 	}
-	if cmd != nil && err == nil {
-		if !req.ValidateOnly && rt.loop.DiskIsFull(now) {
-			rt.loop.Fail(r, api.TimeoutCode(req))
-			return
-		}
-		rt.loop.Edit(now, func(ed group.Editor) { err = ed.Run(id, cmd, rt.config.Topics, req.ValidateOnly) })
-		if err == nil && !req.ValidateOnly {
-			reply.AcksEarlier = true
-			rt.logger.Info("operator command accepted", "group", id, "action", cmd.Action, "targets", len(cmd.Targets),
-				"client", r.Client.ID, "host", r.Client.Host)
-		}
+	if errors.Is(err, errDiskFull) {
+		rt.loop.Fail(r, api.TimeoutCode(req))
+		return
 	}
+
 	described, exists := rt.state().Describe(id, rt.config.Topics)
 	if err == nil && !exists {
 		err = errUnusedGroup
 	}
 	if err != nil {
-		result.ErrorCode, result.ErrorMessage = kerr.InvalidRequest.Code, new(err.Error())
-		if errors.Is(err, errUnusedGroup) {
-			result.ErrorCode = kerr.GroupIDNotFound.Code
-		} else if errors.Is(err, errImporting) {
-			result.ErrorCode = kerr.CoordinatorNotAvailable.Code
-		}
+		resp.Resources[0].ErrorCode = controlErrorCode(err)
+		resp.Resources[0].ErrorMessage = new(err.Error())
 		rt.loop.Confirm(now, r, reply)
 		return
 	}
@@ -65,12 +61,46 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 	rt.respondToControl(r, reply, &described, plansPause)
 }
 
+// runCommand checks the command in req, and applies it unless req is a dry run.
+func (rt *Router) runCommand(now time.Time, by *group.Client, req *kmsg.IncrementalAlterConfigsRequest,
+	cmd *group.Command) error {
+	id := req.Resources[0].ResourceName
+	if err := rt.checkControl(now, id, cmd); err != nil {
+		return err
+	}
+	if !req.ValidateOnly && rt.loop.DiskIsFull(now) {
+		return errDiskFull
+	}
+
+	var err error
+	rt.loop.Edit(now, func(editor group.Editor) { err = editor.Run(id, cmd, rt.config.Topics, req.ValidateOnly) })
+	if err == nil && !req.ValidateOnly {
+		rt.logger.Info("operator command accepted", "group", id, "action", cmd.Action, "targets", len(cmd.Targets),
+			"client", by.ID, "host", by.Host)
+	}
+	return err
+}
+
+// controlErrorCode returns the code by which the CLI tells an unused group and a passing state from other refusals.
+func controlErrorCode(err error) int16 {
+	switch {
+	case errors.Is(err, errUnusedGroup):
+		return kerr.GroupIDNotFound.Code
+	case errors.Is(err, errImporting):
+		return kerr.CoordinatorNotAvailable.Code
+	default:
+		return kerr.InvalidRequest.Code
+	}
+}
+
 // respondToControl completes a group's description, and sends it in the reply. The plan of a pause or resume also needs
 // the stalled members.
 func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, described *group.Description, plansPause bool) {
 	id := described.Group
 	result := &reply.Response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
 	described.AppliesRemoval = true
+
+	// The offsets and pauses are copied upstream without delay, and the description shows how far that has got.
 	rt.loop.Update(func(now time.Time, m *ownership.Machine) {
 		described.PauseCopy = &group.PauseCopy{Leftover: m.HasLeftoverPauseOffset(id)}
 		described.OffsetCopy = m.CopyOffsets(now, id)
@@ -83,6 +113,8 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	if plansPause {
 		findStalled = rt.loop.Diagnose(id)
 	}
+
+	// The rest takes time for a large group, so it runs outside the event loop.
 	rt.sessions.RunAsync(r, func(context.Context) {
 		described.Decode()
 		if findStalled != nil {
@@ -96,6 +128,7 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	}, func() { rt.loop.Confirm(time.Now(), r, reply) })
 }
 
+// parseCommand returns the command in a request. It is nil after an error, and if the request only asks for progress.
 func parseCommand(req *kmsg.IncrementalAlterConfigsRequest) (cmd *group.Command, err error) {
 	configs := req.Resources[0].Configs
 	if len(req.Resources) != 1 || len(configs) != 1 || configs[0].Value == nil {
@@ -109,10 +142,13 @@ func parseCommand(req *kmsg.IncrementalAlterConfigsRequest) (cmd *group.Command,
 
 // checkControl returns an error if the sidecars' versions, or the group's owner or import state, rule out a command.
 // Package group checks the rest.
-func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) (err error) {
-	owner, exists := rt.loop.Machine().Owner(id), rt.state().Info(id).Exists
+func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) error {
+	owner := rt.loop.Machine().Owner(id)
+	exists := rt.state().Info(id).Exists
 	switch {
 	case cmd.Action == group.ResumeAction && exists:
+		// Nothing may keep an operator from lifting a pause.
+		return nil
 	case rt.allowsControl != nil && !rt.allowsControl():
 		return errors.New("some sidecars run an older version, which would ignore the command after a failover; " +
 			"finish the upgrade first ('offset-sidecar members' lists the versions)")
@@ -124,16 +160,23 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) (er
 			"stop its consumers instead")
 	case !exists:
 		return errUnusedGroup
-	case cmd.Action == group.SeekAction: // an import would replace the offsets
-		rt.loop.Update(func(_ time.Time, m *ownership.Machine) {
-			switch {
-			case m.IsLocal(now, id, &kmsg.OffsetCommitRequest{Group: id}):
-			case rt.state().Info(id).InUse:
-				err = errImporting
-			default:
-				err = errUnusedGroup
-			}
-		})
+	case cmd.Action == group.SeekAction:
+		return rt.checkImported(now, id)
 	}
+	return nil
+}
+
+// checkImported returns an error if a commit would have to wait for an import, which would replace a seek's offsets.
+func (rt *Router) checkImported(now time.Time, id string) (err error) {
+	rt.loop.Update(func(_ time.Time, machine *ownership.Machine) {
+		if machine.IsLocal(now, id, &kmsg.OffsetCommitRequest{Group: id}) {
+			return
+		}
+		if rt.state().Info(id).InUse {
+			err = errImporting
+		} else {
+			err = errUnusedGroup
+		}
+	})
 	return err
 }

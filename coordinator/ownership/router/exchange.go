@@ -109,7 +109,8 @@ func isStreamsJoin(req kmsg.Request) bool {
 func (e *exchange) checkRefusedJoin(ctx context.Context) {
 	described, err := e.router.mirror.Describe(ctx, e.group)
 	if err != nil {
-		// Without a response the client retries. If the upstream refuses to describe the group, the join's error stands.
+		// Without a response the client retries. If the upstream refuses to describe the group, the join's error
+		// stands.
 		if !api.IsRejection(err) {
 			e.err = err
 		}

@@ -165,7 +165,8 @@ func (rt *Router) deliverLeave(ctx context.Context, l *upstreamLeave, done func(
 	for attempt := 1; ctx.Err() == nil && time.Now().Before(l.sendBy); attempt++ {
 		err := rt.loop.Change(l.term, l.record)
 
-		// The client waits at least for the first attempt at the record, so that a failover before it resends its request.
+		// The client waits at least for the first attempt at the record, so that a failover before it resends its
+		// request.
 		if attempt == 1 {
 			time.AfterFunc(maxLeaveWait, done)
 		}
@@ -251,7 +252,8 @@ func (rt *Router) isLeaving(body kmsg.Request, id string) bool {
 		return false
 	}
 
-	// An inherited request does not hold up a migration that continues. It may never have been sent, so it is sent again.
+	// An inherited request does not hold up a migration that continues. It may never have been sent, so it is sent
+	// again.
 	checkInherited := phase == ownership.Upstream
 
 	var removals []ownership.Removal

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -32,41 +31,76 @@ func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 		rt.reportWarnings(r, req)
 		return
 	}
-	if rt.awaitRechecks(r, req) {
+	if serve := rt.awaitRechecks(r, req); !serve {
 		return
 	}
-	probed, consumerProtocol := "", false
-	for i := range req.Resources {
-		id := req.Resources[i].ResourceName
-		to, err := plan(time.Now(), rt.loop.Machine(), &req.Resources[i])
-		if err == nil && rt.startsAdoption(id, to) && !req.ValidateOnly && probed == "" {
-			probed = id
-		}
-		if err != nil || to != ownership.Returning || consumerProtocol {
-			continue
-		}
-		uses := rt.state().Info(id).ConsumerProtocol
-		if !req.ValidateOnly || uses && rt.phaseOf(id) == ownership.Local {
-			probed, consumerProtocol = id, uses
-		}
-	}
-	if probed == "" {
+
+	target, needed := rt.chooseProbe(req)
+	if !needed {
 		rt.startMigrations(r, req, nil)
 		return
 	}
-	var err error
-	rt.sessions.RunAsync(r, func(ctx context.Context) { err = rt.probe(ctx, probed, consumerProtocol) },
-		func() { rt.startMigrations(r, req, err) })
+
+	var probeErr error
+	probe := func(ctx context.Context) { probeErr = rt.probe(ctx, target) }
+	rt.sessions.RunAsync(r, probe, func() { rt.startMigrations(r, req, probeErr) })
+}
+
+// probeTarget is the group that the upstream cluster is asked about, on behalf of all groups in a request.
+type probeTarget struct {
+	group                 string
+	needsConsumerProtocol bool // it is handed over with KIP-848 members
+}
+
+// chooseProbe returns the group that demands the most of the upstream cluster: a handover with KIP-848 members, any
+// other handover, or else an adoption.
+func (rt *Router) chooseProbe(req *kmsg.IncrementalAlterConfigsRequest) (target probeTarget, needed bool) {
+	for i := range req.Resources {
+		id := req.Resources[i].ResourceName
+		to, err := plan(time.Now(), rt.loop.Machine(), &req.Resources[i])
+		if err != nil || target.needsConsumerProtocol {
+			continue
+		}
+
+		switch {
+		case to == ownership.Returning:
+			usesConsumerProtocol := rt.state().Info(id).ConsumerProtocol
+			mattersToDryRun := usesConsumerProtocol && rt.phaseOf(id) == ownership.Local
+			if !req.ValidateOnly || mattersToDryRun {
+				target = probeTarget{group: id, needsConsumerProtocol: usesConsumerProtocol}
+			}
+		case rt.startsAdoption(id, to):
+			if !req.ValidateOnly && target.group == "" {
+				target = probeTarget{group: id}
+			}
+		}
+	}
+	return target, target.group != ""
+}
+
+// requestedOwner returns the value of command.HomeConfig in a resource. It reports false unless only that is set.
+func requestedOwner(resource *kmsg.IncrementalAlterConfigsRequestResource) (string, bool) {
+	if len(resource.Configs) != 1 {
+		return "", false
+	}
+	entry := resource.Configs[0]
+	if entry.Name != command.HomeConfig || entry.Value == nil {
+		return "", false
+	}
+	return *entry.Value, true
 }
 
 // isWarningQuery reports whether req sets only command.WarningQuery.
 func isWarningQuery(req *kmsg.IncrementalAlterConfigsRequest) bool {
-	return !slices.ContainsFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
-		return len(r.Configs) != 1 || r.Configs[0].Name != command.HomeConfig || r.Configs[0].Value == nil ||
-			*r.Configs[0].Value != command.WarningQuery
-	})
+	for i := range req.Resources {
+		if value, ok := requestedOwner(&req.Resources[i]); !ok || value != command.WarningQuery {
+			return false
+		}
+	}
+	return true
 }
 
+// reportWarnings responds to such a query. Each group's warning is its error message, the only field for text.
 func (rt *Router) reportWarnings(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 	for _, resource := range req.Resources {
@@ -80,20 +114,28 @@ func (rt *Router) reportWarnings(r *queue.Request, req *kmsg.IncrementalAlterCon
 }
 
 // awaitRechecks parks a migration request while the sidecars check whether a missing ACL has been granted. It reports
-// false if the caller must serve the request now.
-func (rt *Router) awaitRechecks(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) bool {
-	awaited, until := "", time.Time{}
-	active := rt.updateFor(r, func(now time.Time, m *ownership.Machine) {
+// whether the caller must serve the request now.
+func (rt *Router) awaitRechecks(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) (serve bool) {
+	// All checks start now, but a request can wait for only one group. It comes back here when that one is woken.
+	var awaited string
+	var until time.Time
+	active := rt.updateFor(r, func(now time.Time, machine *ownership.Machine) {
 		for _, resource := range req.Resources {
-			if d := m.AwaitRecheck(now, rt.requestFor(r, resource.ResourceName)); d.Verdict == ownership.Wait {
-				awaited, until = resource.ResourceName, d.Until
+			decision := machine.AwaitRecheck(now, rt.requestFor(r, resource.ResourceName))
+			if decision.Verdict == ownership.Wait {
+				awaited = resource.ResourceName
+				until = decision.Until
 			}
 		}
 	})
-	if active && awaited != "" {
-		rt.sessions.Park(r, awaited, until)
+	if !active {
+		return false
 	}
-	return !active || awaited != ""
+	if awaited == "" {
+		return true
+	}
+	rt.sessions.Park(r, awaited, until)
+	return false
 }
 
 func (rt *Router) startsAdoption(id string, to ownership.Phase) bool {
@@ -101,17 +143,22 @@ func (rt *Router) startsAdoption(id string, to ownership.Phase) bool {
 }
 
 // probe returns an error if the upstream cluster does not respond, or lacks KIP-848 where that is needed.
-func (rt *Router) probe(ctx context.Context, id string, consumerProtocol bool) error {
+func (rt *Router) probe(ctx context.Context, target probeTarget) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	_, err := lookup.DescribeClassic(ctx, rt.upstream, id, false)
-	if err == nil && consumerProtocol {
-		if err = rt.mirror.CheckConsumerProtocol(ctx, id); errors.Is(err, kerr.UnsupportedVersion) {
+
+	const withOperations = false
+	_, err := lookup.DescribeClassic(ctx, rt.upstream, target.group, withOperations)
+	if err == nil && target.needsConsumerProtocol {
+		err = rt.mirror.CheckConsumerProtocol(ctx, target.group)
+		if errors.Is(err, kerr.UnsupportedVersion) {
 			return errNoConsumerProtocol
 		}
 	}
+
 	switch {
 	case err == nil, api.IsRejection(err):
+		// A rejection is a response too, and may concern only the one group.
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("no response within %v", probeTimeout)
@@ -119,34 +166,36 @@ func (rt *Router) probe(ctx context.Context, id string, consumerProtocol bool) e
 	return err
 }
 
+// startMigrations starts the migration of each group, unless req is a dry run. The error message of each result has the
+// group's owner, or why it cannot migrate. probeErr is the result of probe.
 func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest, probeErr error) {
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
-	active := rt.updateFor(r, func(now time.Time, m *ownership.Machine) {
+	active := rt.updateFor(r, func(now time.Time, machine *ownership.Machine) {
 		for i := range req.Resources {
 			resource := &req.Resources[i]
 			id := resource.ResourceName
-			to, err := plan(now, m, resource)
-			if err == nil && to == ownership.Returning {
-				err = rt.checkHandover(id, probeErr)
-			} else if err == nil && rt.startsAdoption(id, to) && probeErr != nil {
-				err = fmt.Errorf("the upstream cluster is not responding, so the group stays there: %w", probeErr)
+
+			to, err := plan(now, machine, resource)
+			if err == nil {
+				err = rt.checkMigration(id, to, probeErr)
 			}
-			switch phase := m.Owner(id).Phase; {
-			case err != nil:
-			case !req.ValidateOnly:
-				err = m.Migrate(now, id, to, r.Client.ID)
-			case to != phase && (phase == ownership.Local || phase == ownership.Upstream):
-				err = m.Failure(now, id) // the CLI is waiting for a migration that was cancelled
+			if err == nil {
+				if req.ValidateOnly {
+					err = whyCancelled(now, machine, id, to)
+				} else {
+					err = machine.Migrate(now, id, to, r.Client.ID)
+				}
 			}
+
+			status := command.Ownership{Home: machine.Owner(id).Phase.String(), WaitsFor: machine.Awaited(now, id)}
 			result := kmsg.IncrementalAlterConfigsResponseResource{
 				ResourceType: resource.ResourceType,
 				ResourceName: id,
-				ErrorMessage: new(command.Ownership{
-					Home: m.Owner(id).Phase.String(), WaitsFor: m.Awaited(now, id),
-				}.String()),
+				ErrorMessage: new(status.String()),
 			}
 			if err != nil {
-				result.ErrorCode, result.ErrorMessage = kerr.InvalidRequest.Code, new(err.Error())
+				result.ErrorCode = kerr.InvalidRequest.Code
+				result.ErrorMessage = new(err.Error())
 			}
 			resp.Resources = append(resp.Resources, result)
 		}
@@ -156,28 +205,53 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 	}
 }
 
+// whyCancelled returns the failure, if any, of a migration that has neither finished nor continues. The CLI follows a
+// migration with dry runs, and would otherwise keep waiting.
+func whyCancelled(now time.Time, machine *ownership.Machine, id string, to ownership.Phase) error {
+	phase := machine.Owner(id).Phase
+	isMigrating := phase != ownership.Local && phase != ownership.Upstream
+	if isMigrating || phase == to {
+		return nil
+	}
+	return machine.Failure(now, id)
+}
+
+// checkMigration returns an error if a migration would stop the group's members, and then be unable to finish.
+func (rt *Router) checkMigration(id string, to ownership.Phase, probeErr error) error {
+	if to == ownership.Returning {
+		return rt.checkHandover(id, probeErr)
+	}
+	if rt.startsAdoption(id, to) && probeErr != nil {
+		return fmt.Errorf("the upstream cluster is not responding, so the group stays there: %w", probeErr)
+	}
+	return nil
+}
+
 // checkHandover returns an error if a group cannot be handed over now.
 func (rt *Router) checkHandover(id string, probeErr error) error {
 	switch {
-	case probeErr == nil:
-	case !errors.Is(probeErr, errNoConsumerProtocol):
+	case errors.Is(probeErr, errNoConsumerProtocol):
+		// One probe serves the whole request, whose classic groups can still be handed over.
+		if rt.state().Info(id).ConsumerProtocol {
+			return probeErr
+		}
+	case probeErr != nil:
 		return fmt.Errorf("the upstream cluster is not responding, so the group stays in the sidecars: %w", probeErr)
-	case rt.state().Info(id).ConsumerProtocol:
-		return probeErr
 	}
 	return rt.checkInheritedLeaves(id)
 }
 
 // plan returns the phase that one resource of a migration request leads to.
-func plan(now time.Time, m *ownership.Machine,
-	r *kmsg.IncrementalAlterConfigsRequestResource) (ownership.Phase, error) {
-	if len(r.Configs) != 1 || r.Configs[0].Name != command.HomeConfig || r.Configs[0].Value == nil ||
-		r.ResourceName == "" {
+func plan(now time.Time, machine *ownership.Machine,
+	resource *kmsg.IncrementalAlterConfigsRequestResource) (ownership.Phase, error) {
+	owner, ok := requestedOwner(resource)
+	if !ok || resource.ResourceName == "" {
 		return 0, fmt.Errorf("a migration request must name a group and set only %s", command.HomeConfig)
 	}
-	switch to := *r.Configs[0].Value; to {
-	case "here", "upstream":
-		return m.Plan(now, r.ResourceName, to == "here")
+	if owner != "here" && owner != "upstream" {
+		return 0, fmt.Errorf(`%s must be "here" or "upstream"`, command.HomeConfig)
 	}
-	return 0, fmt.Errorf(`%s must be "here" or "upstream"`, command.HomeConfig)
+
+	toSidecars := owner == "here"
+	return machine.Plan(now, resource.ResourceName, toSidecars)
 }

@@ -18,18 +18,44 @@ type unknownOffsets struct {
 	hidden  []string                  // see Machine.HiddenTopics
 }
 
-// withhold replaces a local offset with an error if the real one is unknown. A pending offset that has changed since it
-// was listed is a later commit, and stays.
+// withhold replaces a local offset with an error if the real one is unknown. Otherwise the consumer would start from an
+// outdated offset, or from auto.offset.reset.
 func (u unknownOffsets) withhold(topic string, p *api.FetchedPartition) {
-	switch earlier, pending := u.pending[group.Partition{Topic: topic, Index: p.Partition}]; {
-	case pending && earlier == p.Offset:
+	offsetWhenListed, isPending := u.pending[group.Partition{Topic: topic, Index: p.Partition}]
+	switch {
+	case isPending && p.Offset == offsetWhenListed:
+		// An offset that has changed since it was listed is a later commit, and stays.
 		p.ErrorCode = kerr.UnstableOffsetCommit.Code
 	case p.Offset < 0 && slices.Contains(u.hidden, topic):
 		p.ErrorCode = kerr.TopicAuthorizationFailed.Code
 	default:
 		return
 	}
-	p.Offset, p.LeaderEpoch, p.Metadata = -1, -1, new(string)
+
+	p.Offset = -1
+	p.LeaderEpoch = -1
+	p.Metadata = new("")
+}
+
+// findUnknown returns the unknown offsets of each group in a fetch. It returns nil in the usual case that there are
+// none.
+func (rt *Router) findUnknown(now time.Time, fetch *kmsg.OffsetFetchRequest) map[string]unknownOffsets {
+	var byGroup map[string]unknownOffsets
+	for _, id := range api.GroupsOf(fetch) {
+		unknown := unknownOffsets{hidden: rt.loop.Machine().HiddenTopics(now, id)}
+		if fetch.RequireStable {
+			unknown.pending = rt.loop.Machine().PendingOffsets(now, id)
+		}
+		if unknown.pending == nil && unknown.hidden == nil {
+			continue
+		}
+
+		if byGroup == nil {
+			byGroup = map[string]unknownOffsets{}
+		}
+		byGroup[id] = unknown
+	}
+	return byGroup
 }
 
 // WithholdUnknown is called just before a request is executed locally. If it is a fetch, its response gets Kafka's
@@ -40,27 +66,16 @@ func (rt *Router) WithholdUnknown(now time.Time, r *queue.Request) {
 	if !ok {
 		return
 	}
-	var unknown map[string]unknownOffsets
-	for _, id := range api.GroupsOf(fetch) {
-		u := unknownOffsets{hidden: rt.loop.Machine().HiddenTopics(now, id)}
-		if fetch.RequireStable {
-			u.pending = rt.loop.Machine().PendingOffsets(now, id)
-		}
-		if u.pending == nil && u.hidden == nil {
-			continue
-		}
-		if unknown == nil {
-			unknown = map[string]unknownOffsets{}
-		}
-		unknown[id] = u
-	}
+	unknown := rt.findUnknown(now, fetch)
 	if unknown == nil {
 		return
 	}
+
 	done := r.Done
 	r.Done = func(response kmsg.Response, err error) {
 		if resp, ok := response.(*kmsg.OffsetFetchResponse); ok {
 			api.EachFetched(resp, func(t api.FetchedTopic, p *api.FetchedPartition) {
+				// Depending on its version, a response lacks the name of the topic or of the group.
 				if t.Name == "" {
 					t.Name, _ = rt.config.Topics.TopicName(t.ID)
 				}
@@ -71,28 +86,30 @@ func (rt *Router) WithholdUnknown(now time.Time, r *queue.Request) {
 	}
 }
 
-// makeDenialRetriable makes a member's fetch fail with a retriable error if the sidecars lack an ACL for it. A fetch
-// counts as a member's if it names its topics and the group has local members. The sidecars do not know a relayed group's
-// members, so there this applies to every fetch that names its topics, but only if the missing ACL is on the group.
+// makeDenialRetriable makes a member's fetch fail with a retriable error if the sidecars lack an ACL for it.
 //
 // Unlike Kafka: librdkafka never repeats a fetch after an authorization error, so it would not start those partitions
 // even after the ACL is granted.
 func (rt *Router) makeDenialRetriable(r *queue.Request) {
+	// Members name their topics. Other fetches, as from lag monitors, get the real error.
 	id, single := api.SingleGroup(r.Body)
 	namesTopics := false
 	api.EachTopic(r.Body, func(api.Topic) { namesTopics = true })
 	if !single || !namesTopics {
 		return
 	}
+
 	var denials []int16
 	switch {
 	case rt.state().Info(id).Members > 0:
 		denials = []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code}
 	case rt.upstream != nil && rt.phaseOf(id).IsUpstream():
+		// The sidecars do not know whether a relayed group has members, so only a denial of the whole group counts.
 		denials = []int16{kerr.GroupAuthorizationFailed.Code}
 	default:
 		return
 	}
+
 	done := r.Done
 	r.Done = func(response kmsg.Response, err error) {
 		if resp, ok := response.(*kmsg.OffsetFetchResponse); ok && hasAnyError(resp, denials) {

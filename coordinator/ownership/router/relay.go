@@ -190,7 +190,8 @@ func (rt *Router) deliverRelayed(r *queue.Request, e *exchange, response kmsg.Re
 		return
 	}
 
-	// A member id grants nothing, so it needs no read barrier. If a failover discarded it, Kafka would wait for its member.
+	// A member id grants nothing, so it needs no read barrier. If a failover discarded it, Kafka would wait for its
+	// member.
 	if asksForMemberID(r.Body) && api.HasError(response, kerr.MemberIDRequired.Code) {
 		r.Done(response, nil)
 		return

@@ -101,8 +101,15 @@ type activation struct {
 // New returns a Router.
 func New(c Config) *Router {
 	return &Router{
-		loop: c.Loop, sessions: c.Sessions, config: c.Ownership, mirror: c.Mirror, upstream: c.Upstream,
-		logger: c.Logger, metrics: c.Metrics, allowsControl: c.AllowsControl, addPods: c.AddPods,
+		loop:          c.Loop,
+		sessions:      c.Sessions,
+		config:        c.Ownership,
+		mirror:        c.Mirror,
+		upstream:      c.Upstream,
+		logger:        c.Logger,
+		metrics:       c.Metrics,
+		allowsControl: c.AllowsControl,
+		addPods:       c.AddPods,
 	}
 }
 
@@ -133,10 +140,13 @@ func (rt *Router) Route(r *queue.Request) (serve bool) {
 	case rt.upstream == nil:
 		return true
 	}
+
 	id, single := api.SingleGroup(r.Body)
 	if !single {
 		return rt.routeEach(r, api.GroupsOf(r.Body))
 	}
+
+	// A request must not overtake its producer's earlier commit, or our LeaveGroup for its member.
 	if traits.Strategy == api.Transaction && !rt.isProducersOldest(r) {
 		rt.wait(r, id)
 		return false
@@ -145,7 +155,9 @@ func (rt *Router) Route(r *queue.Request) (serve bool) {
 		rt.waitForLeave(r, id)
 		return false
 	}
-	return rt.carryOut(r, id, rt.loop.Route(rt.requestFor(r, id)))
+
+	decision := rt.loop.Route(rt.requestFor(r, id))
+	return rt.carryOut(r, id, decision)
 }
 
 // requestFor returns r as the Machine sees it. The result is valid until the next call.
@@ -158,18 +170,24 @@ func (rt *Router) requestFor(r *queue.Request, id string) *ownership.Request {
 
 // routeEach is Route for a request that names no group, or several.
 func (rt *Router) routeEach(r *queue.Request, ids []string) (serve bool) {
+	// The local coordinator cannot execute such a request, and without a group it has no upstream coordinator either.
 	if len(ids) == 0 && api.TraitsOf(r.Body).UpstreamOnly() {
 		r.Done(r.Body.ResponseKind(), nil)
 		return false
 	}
+
 	var local, others []string
 	active := rt.updateFor(r, func(now time.Time, m *ownership.Machine) {
 		local, others = api.Partition(ids, func(id *string) bool { return m.IsLocal(now, *id, r.Body) })
 	})
-	if active && len(others) > 0 {
-		rt.split(r, local, others)
+	if !active {
+		return false
 	}
-	return active && len(others) == 0
+	if len(others) == 0 {
+		return true
+	}
+	rt.split(r, local, others)
+	return false
 }
 
 // carryOut acts on a decision, and reports whether the coordinator should execute the request.
@@ -209,6 +227,8 @@ func (rt *Router) reject(r *queue.Request, d ownership.Decision) {
 		rt.loop.Fail(r, d.Code)
 		return
 	}
+
+	// The sender may be a member after all, if another sidecar has become active.
 	response := api.ErrorResponse(r.Body, d.Code)
 	if rejection, rejected := group.RejectionOf(r.Body, &r.Client, response); rejected {
 		rt.loop.Refused(rejection)
@@ -223,7 +243,8 @@ func (rt *Router) respond(r *queue.Request, response kmsg.Response) {
 
 // updateFor is Loop.Update on behalf of a request. If the activation ends, it fails the request and reports false.
 func (rt *Router) updateFor(r *queue.Request, f func(now time.Time, m *ownership.Machine)) (active bool) {
-	if active = rt.loop.Update(f); !active {
+	active = rt.loop.Update(f)
+	if !active {
 		r.Done(nil, queue.ErrInactive)
 	}
 	return active

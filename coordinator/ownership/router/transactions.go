@@ -45,7 +45,7 @@ func (rt *Router) asPlaceholder(req *kmsg.TxnOffsetCommitRequest, claim ownershi
 	return &commit
 }
 
-// adaptCommitResponse gives the response to such a copy the client's own version, and an error that it can survive.
+// adaptCommitResponse converts the response to such a copy to the client's version, and to an error that it survives.
 func adaptCommitResponse(req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnOffsetCommitResponse) {
 	if quirks.ExitsOnLoading(req) && api.HasError(resp, kerr.CoordinatorLoadInProgress.Code) {
 		*resp = *api.ErrorResponse(req, kerr.CoordinatorNotAvailable.Code).(*kmsg.TxnOffsetCommitResponse)
