@@ -54,6 +54,8 @@ type Lease struct {
 
 func (l Lease) isHeld() bool { return l.HeldBy != "" }
 
+func (l Lease) hasMarker() bool { return l.Marker != "" }
+
 // named returns the cluster that holds the lease or, failing that, was last active.
 func (l Lease) named() string { return cmp.Or(l.Holder, l.Marker) }
 
@@ -134,7 +136,16 @@ type Plan struct {
 	MayLag bool
 }
 
-func wait(format string, args ...any) Plan { return Plan{Reason: fmt.Sprintf(format, args...)} }
+// reliesOnSync reports whether the plan trusts the replica to have every commit.
+func (p Plan) reliesOnSync() bool { return p.Action == RecoverReplica && !p.MayLag }
+
+// carryOn is the plan of a sidecar that has nothing to do, and nothing to report.
+var carryOn = Plan{Action: Wait}
+
+// wait returns the plan to do nothing yet, with a reason for the operator.
+func wait(format string, args ...any) Plan {
+	return Plan{Action: Wait, Reason: fmt.Sprintf(format, args...)}
+}
 
 // Decide returns what a sidecar must do. It has no side effects.
 func Decide(v View) Plan {
@@ -144,7 +155,7 @@ func Decide(v View) Plan {
 	case v.Recover && hasRival:
 		return decideRival(v)
 	case v.Active:
-		return Plan{}
+		return carryOn
 	case v.isNew():
 		return decideBootstrap(v)
 	case v.Recover:
@@ -153,7 +164,7 @@ func Decide(v View) Plan {
 		return wait("no sidecar with a replica responds; restart one with its data directory, " +
 			"or see 'offset-sidecar recover' if all are permanently lost")
 	}
-	return Plan{}
+	return carryOn
 }
 
 // decideRival is rule 1: another cluster holds the lease.
@@ -163,9 +174,9 @@ func decideRival(v View) Plan {
 	unused := v.Offsets == NoOffsets && v.Lease.Marker != v.Cluster
 	switch {
 	case replicate.Supersedes(v.Cluster, rival) && !lost: // this cluster is about to take the lease
-		return Plan{}
+		return carryOn
 	case !v.JoinLeads && v.Active: // package mirror reports the conflict
-		return Plan{}
+		return carryOn
 	case !v.JoinLeads:
 		return wait("%s", v.Lease.HeldBy)
 	case v.Offsets == Private:
@@ -181,7 +192,7 @@ func decideRival(v View) Plan {
 func decideBootstrap(v View) Plan {
 	switch {
 	case !v.Bootstrap:
-		return Plan{}
+		return carryOn
 	case v.Lease.isHeld():
 		return wait("%s", v.Lease.HeldBy)
 	case !v.PeersListed && v.Leaderless < searchTime:

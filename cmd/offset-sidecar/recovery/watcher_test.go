@@ -158,13 +158,13 @@ func TestDenialsAreCollectedThroughoutTheWait(t *testing.T) {
 func TestLogSaysOnceWhyTheReplicaIsNoLongerInSync(t *testing.T) {
 	for why, suspended := range map[string]bool{"suspended": true, "nor the lease": false} {
 		var log strings.Builder
-		w := watch{
-			Watcher:      &Watcher{Config: defaults, Logger: slog.New(slog.NewTextHandler(&log, nil))},
-			History:      History{InSync: true},
+		tracker := syncTracker{
+			logger:       slog.New(slog.NewTextHandler(&log, nil)),
+			inSync:       true,
 			wasSuspended: func() bool { return suspended },
 		}
-		w.expireSync()
-		w.expireSync()
+		tracker.expire()
+		tracker.expire()
 		if got := log.String(); !strings.Contains(got, why) || strings.Count(got, "\n") != 1 {
 			t.Errorf("got the log %q, want one line with %q", got, why)
 		}
