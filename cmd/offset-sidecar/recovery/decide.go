@@ -18,103 +18,13 @@ const (
 	privateWait = 5*time.Minute + 30*time.Second
 )
 
-// Config holds the settings that the rules depend on.
-type Config struct {
-	Bootstrap    bool          // --bootstrap-arbiter
-	Recover      bool          // --auto-recover
-	Wait         time.Duration // --auto-recover-wait
-	PrivateModes bool          // --upstream-offsets leaves some groups unmirrored
-}
-
-// State is what a sidecar knows without asking anyone.
-type State struct {
-	Cluster     string   // the id in its data directory; "" if it has never had a replica
-	Met         []string // the clusters whose members it has met
-	WasMember   bool     // its data directory has been part of a cluster
-	Active      bool     // it is active, or connected to the active sidecar
-	Contested   bool     // there are signs of another cluster with the same name
-	PeersListed bool     // it has tried --join, which lists all running sidecars, as a Kubernetes Service does
-}
-
-func (s State) isNew() bool { return s.Cluster == "" && len(s.Met) == 0 && !s.WasMember }
-
-// Lease is what Kafka says about the sidecars of this name. If Err is set, nothing else is.
-type Lease struct {
-	Err error
-
-	HeldBy  string        // describes the holder to an operator; "" if the lease is free
-	Holder  string        // the holder's cluster, if that is known
-	Session time.Duration // how long the lease outlives its holder
-
-	Marker  string    // the cluster that was last active; "" if there is no marker
-	Stopped bool      // it stopped in order
-	Changed time.Time // when its offsets last changed
-	Group   string    // the upstream group that has the lease and the marker
-}
-
-func (l Lease) isHeld() bool { return l.HeldBy != "" }
-
-func (l Lease) hasMarker() bool { return l.Marker != "" }
-
-// named returns the cluster that holds the lease or, failing that, was last active.
-func (l Lease) named() string { return cmp.Or(l.Holder, l.Marker) }
-
-// supersedes reports whether a cluster has been recovered without its remaining members. The holder counts too, because
-// it writes the marker only as it starts to serve, and by then the old cluster must have stopped.
-func (l Lease) supersedes(cluster string) bool {
-	return replicate.Supersedes(l.Marker, cluster) || replicate.Descends(l.Holder, cluster)
-}
-
-// Offsets is what would be lost with a sidecar's data.
-type Offsets uint8
-
-// The kinds of offsets.
-const (
-	NoOffsets Offsets = iota
-	Mirrored          // at most commits that have not reached Kafka yet
-	Private           // offsets that never reach Kafka, because of their group's mode or missing ACLs
-)
-
-// Absence is for how long a sidecar has been without its cluster.
-type Absence struct {
-	Leaderless time.Duration // since it saw an active sidecar
-	Lost       time.Duration // since it saw an active sidecar or a held lease
-}
-
-func (a *Absence) add(elapsed time.Duration) {
-	a.Leaderless += elapsed
-	a.Lost += elapsed
-}
-
-// History is what a sidecar has seen over time. The durations exclude any time in which it did not run.
-type History struct {
-	Absence
-	// Confirmed also excludes the time in which it could not read the lease, because others may have been active then.
-	Confirmed Absence
-
-	Free      time.Duration // for which every read has shown a free lease
-	SawHolder bool          // it has ever seen the lease held
-	InSync    bool          // its replica had every commit when the cluster was lost
-}
-
-// View is the input of Decide.
-type View struct {
-	Config
-	State
-	History
-	Lease     Lease
-	Survey    replicate.Survey
-	JoinLeads bool // the sidecar's own --join leads to another cluster, which Lease names
-	Offsets   Offsets
-}
-
 // Action is what a sidecar does next.
 type Action uint8
 
 // The actions. All but the first two need to win an election.
 const (
 	Wait           Action = iota
-	Rejoin                // set the data aside, and join the cluster that Kafka names
+	Rejoin                // quarantine the data directory, and join the cluster that Kafka names
 	BootstrapFirst        // create a cluster, if there has never been an election
 	Bootstrap             // create a cluster
 	RecoverReplica        // turn the local replica into a new cluster
@@ -149,7 +59,11 @@ func wait(format string, args ...any) Plan {
 
 // Decide returns what a sidecar must do. It has no side effects.
 func Decide(v View) Plan {
-	switch hasRival := v.Cluster != "" && v.Lease.isHeld() && v.Lease.named() != v.Cluster; {
+	hasRival := v.Cluster != "" && v.Lease.isHeld() && v.Lease.named() != v.Cluster
+	noReplicaResponds := v.Survey.Own.LastIndex == 0 && len(v.Survey.Replicas) == 0
+
+	// Rule 1 comes first, because it also ends a cluster that has an active sidecar.
+	switch {
 	case v.Recover && v.Lease.supersedes(v.Cluster):
 		return Plan{Action: Rejoin}
 	case v.Recover && hasRival:
@@ -160,7 +74,7 @@ func Decide(v View) Plan {
 		return decideBootstrap(v)
 	case v.Recover:
 		return decideRecovery(v)
-	case v.Survey.Own.LastIndex == 0 && len(v.Survey.Replicas) == 0:
+	case noReplicaResponds:
 		return wait("no sidecar with a replica responds; restart one with its data directory, " +
 			"or see 'offset-sidecar recover' if all are permanently lost")
 	}
@@ -169,39 +83,64 @@ func Decide(v View) Plan {
 
 // decideRival is rule 1: another cluster holds the lease.
 func decideRival(v View) Plan {
-	rival, lost := v.Lease.named(), v.Leaderless >= lossTimeout
-	// Where __consumer_offsets is hidden, there is no marker until a group has committed.
-	unused := v.Offsets == NoOffsets && v.Lease.Marker != v.Cluster
-	switch {
-	case replicate.Supersedes(v.Cluster, rival) && !lost: // this cluster is about to take the lease
+	rival := v.Lease.named()
+
+	// A cluster that was recovered from the rival is about to take the lease, unless it has been lost too.
+	isLost := v.Leaderless >= lossTimeout
+	if replicate.Supersedes(v.Cluster, rival) && !isLost {
 		return carryOn
-	case !v.JoinLeads && v.Active: // package mirror reports the conflict
-		return carryOn
-	case !v.JoinLeads:
+	}
+
+	// A rival to which --join does not lead may be another application with the same name.
+	if !v.JoinLeads {
+		if v.Active {
+			// Package mirror reports the conflict.
+			return carryOn
+		}
 		return wait("%s", v.Lease.HeldBy)
-	case v.Offsets == Private:
+	}
+
+	if v.Offsets == Private {
 		return wait("this sidecar stays apart from the cluster that Kafka names (%s) to keep its private offsets; "+
 			"to give them up, stop it and empty its data directory", rival)
-	case v.Lease.Marker != rival && !unused:
-		return wait("cluster %s is taking over", rival)
 	}
-	return Plan{Action: Rejoin}
+
+	// The rival may yet lose the lease, until it has written the marker. A sidecar with nothing to lose does not wait
+	// for that: where __consumer_offsets is hidden, there is no marker until a group has committed.
+	hasNothingToLose := v.Offsets == NoOffsets && v.Lease.Marker != v.Cluster
+	if v.Lease.Marker == rival || hasNothingToLose {
+		return Plan{Action: Rejoin}
+	}
+	return wait("cluster %s is taking over", rival)
 }
 
 // decideBootstrap is for a sidecar that has never seen a cluster.
 func decideBootstrap(v View) Plan {
-	switch {
-	case !v.Bootstrap:
+	if !v.Bootstrap {
 		return carryOn
-	case v.Lease.isHeld():
+	}
+	if v.Lease.isHeld() {
 		return wait("%s", v.Lease.HeldBy)
-	case !v.PeersListed && v.Leaderless < searchTime:
+	}
+	if !v.PeersListed && v.Leaderless < searchTime {
 		return wait("looking for other sidecars")
-	case v.Free >= leaseGrace, v.Lease.Stopped && !v.SawHolder:
+	}
+
+	// Once any earlier cluster is known to be gone, the winner of its election may be replaced. A recorded stop shows
+	// that at once, unless the lease was seen held: its holder may not have written the marker yet.
+	stoppedInOrder := v.Lease.Stopped && !v.SawHolder
+	if stoppedInOrder || v.Free >= leaseGrace {
 		return Plan{Action: Bootstrap, Reason: lostElection}
-	case v.Lease.Marker != "", v.SawHolder && v.Lost < leaseGrace:
+	}
+
+	// If there has been a cluster, its lease may be free only for a failover.
+	wasJustHeld := v.SawHolder && v.Lost < leaseGrace
+	if v.Lease.hasMarker() || wasJustHeld {
 		return wait(confirming)
-	case v.Lease.Err != nil: // a first start needs neither a group coordinator nor group ACLs
+	}
+
+	// The first election ever is safe without the lease, so a first start needs no group coordinator or group ACLs.
+	if v.Lease.Err != nil {
 		return Plan{Action: BootstrapFirst, Reason: "the sidecar that bootstrapped the cluster cannot be found, " +
 			"and may still be running: " + v.Lease.Err.Error()}
 	}
@@ -213,34 +152,57 @@ const (
 	lostElection = "another sidecar has been elected to create the cluster"
 )
 
-// decideRecovery is rule 2.
+// decideRecovery is rule 2: the cluster has no active sidecar that this one can reach.
 func decideRecovery(v View) Plan {
-	best, voters := bestSurvivor(v.Survey), respondingVoters(v.Survey)
-	longWait := v.Wait
-	if v.PrivateModes || v.Offsets == Private {
-		longWait = max(longWait, privateWait)
-	}
-	switch {
-	case v.Lease.Err != nil:
+	// The cluster must be lost, and not just out of reach or in a failover. Otherwise there would be two.
+	if v.Lease.Err != nil {
 		return wait("cannot check the upstream cluster for an active sidecar: %v", v.Lease.Err)
-	case v.Lease.isHeld() && v.Leaderless >= lossTimeout:
+	}
+	if v.Lease.isHeld() && v.Leaderless >= lossTimeout {
 		return wait("another sidecar is active according to the upstream cluster, but is unreachable: %s", v.Lease.HeldBy)
-	case v.Confirmed.Leaderless < lossTimeout || v.Free < leaseGrace:
+	}
+	if v.Confirmed.Leaderless < lossTimeout || v.Free < leaseGrace {
 		return wait(confirming)
-	case voters > len(v.Survey.Voters)/2:
+	}
+	if voters := respondingVoters(v.Survey); voters > len(v.Survey.Voters)/2 {
 		return wait("%d of %d voters respond, and can elect a leader", voters, len(v.Survey.Voters))
-	case v.JoinLeads:
+	}
+
+	// Nobody may have newer offsets, because the others give up their data after a recovery.
+	if v.JoinLeads {
 		return wait("a survivor of cluster %s, which was active later, recovers first", v.Lease.Marker)
-	case best != v.Survey.Own:
+	}
+	if best := bestSurvivor(v.Survey); best != v.Survey.Own {
 		return wait("peer %s is the best candidate to recover the cluster", best.Node)
-	case !v.InSync && v.Confirmed.Lost < longWait:
-		return wait("a lost peer may come back with newer offsets; waiting for another %v",
-			(longWait - v.Confirmed.Lost).Round(time.Second))
 	}
+	remaining := waitForLostPeers(v) - v.Confirmed.Lost
+	if !v.InSync && remaining > 0 {
+		return wait("a lost peer may come back with newer offsets; waiting for another %v", remaining.Round(time.Second))
+	}
+
+	return planRecovery(v)
+}
+
+// waitForLostPeers returns how long a survivor that is not in sync gives them to return. That is longer if they may
+// have the only copy of some offsets.
+func waitForLostPeers(v View) time.Duration {
+	if v.PrivateModes || v.Offsets == Private {
+		return max(v.Wait, privateWait)
+	}
+	return v.Wait
+}
+
+// planRecovery returns how the best survivor recovers the cluster.
+func planRecovery(v View) Plan {
 	plan := Plan{Action: RecoverEmpty, Reason: lostElection, Ancestor: ancestor(v)}
-	if best.LastIndex > 0 {
-		plan.Action, plan.MayLag = RecoverReplica, !v.InSync
+
+	hasReplica := v.Survey.Own.LastIndex > 0
+	if hasReplica {
+		plan.Action = RecoverReplica
+		plan.MayLag = !v.InSync
 	}
+
+	// A replica with private offsets is never too old, because Kafka has nothing to replace them with.
 	if v.Offsets != Private && !v.Lease.Changed.IsZero() {
 		plan.StaleBefore = v.Lease.Changed.Add(-staleReplicaAge)
 	}
@@ -253,14 +215,23 @@ const staleReplicaAge = 2 * time.Minute
 // bestSurvivor returns the most recent replica. If there is none, every survivor is its own best, and the election
 // decides.
 func bestSurvivor(s replicate.Survey) replicate.Position {
-	return slices.MaxFunc(append([]replicate.Position{s.Own}, s.Replicas...), func(a, b replicate.Position) int {
-		return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.LastIndex, b.LastIndex),
-			cmp.Compare(b.Node, a.Node))
+	return slices.MaxFunc(survivors(s), func(a, b replicate.Position) int {
+		return cmp.Or(
+			cmp.Compare(a.LastTerm, b.LastTerm),
+			cmp.Compare(a.LastIndex, b.LastIndex),
+			// The lowest name breaks a tie, so that all survivors choose the same one.
+			cmp.Compare(b.Node, a.Node),
+		)
 	})
 }
 
+// survivors returns this sidecar and the replicas that have responded to it.
+func survivors(s replicate.Survey) []replicate.Position {
+	return append([]replicate.Position{s.Own}, s.Replicas...)
+}
+
 func respondingVoters(s replicate.Survey) (n int) {
-	for _, p := range append([]replicate.Position{s.Own}, s.Replicas...) {
+	for _, p := range survivors(s) {
 		if slices.Contains(s.Voters, p.Node) {
 			n++
 		}
@@ -271,9 +242,15 @@ func respondingVoters(s replicate.Survey) (n int) {
 // ancestor returns the cluster from which a recovery derives its id. The members of that cluster then give up their
 // data, so it must not be an unrelated cluster with the same name.
 func ancestor(v View) string {
-	marked := func(id string) bool { return id == v.Lease.Marker || replicate.Supersedes(v.Lease.Marker, id) }
-	if v.Cluster == "" && slices.ContainsFunc(v.Met, marked) {
-		return v.Lease.Marker
+	if v.Cluster != "" {
+		return v.Cluster
 	}
-	return v.Cluster
+
+	// A sidecar without a replica trusts the marker only if it has met that cluster, or one that it supersedes.
+	for _, met := range v.Met {
+		if met == v.Lease.Marker || replicate.Supersedes(v.Lease.Marker, met) {
+			return v.Lease.Marker
+		}
+	}
+	return ""
 }

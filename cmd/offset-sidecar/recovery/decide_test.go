@@ -60,7 +60,7 @@ func TestDecide(t *testing.T) {
 		"and succeeds what it has met":    {[]change{forwarder, marker(child)}, Plan{Action: RecoverEmpty, Ancestor: child}},
 		"but no unrelated cluster":        {[]change{forwarder, marker(other)}, Plan{Action: RecoverEmpty}},
 		"it never bootstraps":             {[]change{forwarder, manual}, Plan{Reason: "offset-sidecar recover"}},
-		"a set-aside directory recovers": {
+		"a quarantined directory recovers": {
 			[]change{newcomer, func(v *View) { v.WasMember = true }}, Plan{Action: RecoverEmpty},
 		},
 

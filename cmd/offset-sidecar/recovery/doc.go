@@ -6,7 +6,7 @@
 //
 // # Rules
 //
-//  1. Kafka names the cluster. A sidecar without private offsets sets its data aside if lease and marker name another
+//  1. Kafka names the cluster. A sidecar without private offsets quarantines its data if lease and marker name another
 //     cluster to which its own --join leads. Any sidecar does so if either names a descendant of its cluster.
 //  2. Wait only for private offsets. After 10 s without an active sidecar, and 3 s with a free lease, the best survivor
 //     that responds recovers. If offsets may be private and it was not in sync, it first waits 5.5 minutes.

@@ -51,38 +51,55 @@ type Local struct {
 func (l *Local) State() State {
 	own := l.Status().ClusterID
 	return State{
-		Cluster: own, Met: l.ClustersMet(), WasMember: l.WasMember(), Active: l.HasActive(),
-		Contested:   own != "" && (l.SeesOtherCluster() || l.Mirror != nil && l.Mirror.Contested()),
+		Cluster:     own,
+		Met:         l.ClustersMet(),
+		WasMember:   l.WasMember(),
+		Active:      l.HasActive(),
+		Contested:   own != "" && l.seesRival(),
 		PeersListed: l.Scope() != "" && l.LastJoin().Outcome != replicate.JoinPending,
 	}
 }
+
+// seesRival reports whether the peers or the lease show another cluster with the same name.
+func (l *Local) seesRival() bool {
+	if l.SeesOtherCluster() {
+		return true
+	}
+	return l.Mirror != nil && l.Mirror.Contested()
+}
+
+// isScopedNewcomer reports whether this sidecar has a scope, such as a Kubernetes namespace, and knows no cluster yet.
+func (l *Local) isScopedNewcomer() bool { return l.Scope() != "" && l.KnownClusterID() == "" }
 
 // Offsets implements Environment. The replica does not record missing ACLs, so it asks Kafka.
 func (l *Local) Offsets(ctx context.Context) (Offsets, ownership.Denials) {
 	if !l.HasReplica() {
 		return NoOffsets, nil
 	}
+
+	// Whatever cannot be checked counts as private, so that it is not given up lightly.
 	unapplied, err := l.Unapplied()
 	if err != nil {
 		return Private, nil
 	}
-	held, err := l.Coordinator.Inventory(unapplied)
+	inventory, err := l.Coordinator.Inventory(unapplied)
 	if err != nil {
 		return Private, nil
 	}
-	if !held.AnyOffsets {
+	if !inventory.AnyOffsets {
 		return NoOffsets, nil
 	}
 
+	// An offset that Kafka lacks is private if its group's mode, or else an ACL, keeps it from ever getting there.
 	found := Mirrored
-	for id := range held.Unmirrored {
+	for id := range inventory.Unmirrored {
 		if l.Mirror.Config.Modes.Of(id) < ownership.MirrorOffsets {
 			found = Private
-			delete(held.Unmirrored, id)
+			delete(inventory.Unmirrored, id)
 		}
 	}
 
-	denials, complete := findDenials(ctx, l.Upstream, held.Unmirrored)
+	denials, complete := findDenials(ctx, l.Upstream, inventory.Unmirrored)
 	if !complete || len(denials) > 0 {
 		found = Private
 	}
@@ -123,24 +140,35 @@ func findDenials(ctx context.Context, kafka api.Requester, topics map[string][]s
 func (l *Local) Lease(ctx context.Context) Lease {
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	if l.Scope() != "" && l.KnownClusterID() == "" {
+
+	// A newcomer would otherwise find its scoped lease free, and bootstrap beside its own unscoped cluster.
+	if l.isScopedNewcomer() {
 		if holder := l.unscopedHolder(ctx); holder != "" {
 			return Lease{HeldBy: holder}
 		}
 	}
+
 	if l.Mirror == nil {
 		return Lease{Err: errNoMirror}
 	}
-	m, err := l.Mirror.Lease(ctx)
+	marker, err := l.Mirror.Lease(ctx)
 	if err != nil {
 		return Lease{Err: err}
 	}
-	lease := Lease{Marker: m.ClusterID, Stopped: m.Stopped, Changed: m.Changed, Group: m.Group}
-	if m.Active {
-		lease.Holder, lease.Session, lease.HeldBy = m.Holder.ClusterID, m.LeaseSession(), l.Mirror.ConflictWith(m).Error()
-		if own := l.KnownClusterID(); own != "" && own == lease.named() {
-			lease.HeldBy = m.Holder.String()
-		}
+	lease := Lease{Marker: marker.ClusterID, Stopped: marker.Stopped, Changed: marker.Changed, Group: marker.Group}
+	if !marker.Active {
+		return lease
+	}
+
+	lease.Holder = marker.Holder.ClusterID
+	lease.Session = marker.LeaseSession()
+
+	own := l.KnownClusterID()
+	isHeldByPeer := own != "" && own == lease.named()
+	if isHeldByPeer {
+		lease.HeldBy = marker.Holder.String()
+	} else {
+		lease.HeldBy = l.Mirror.ConflictWith(marker).Error()
 	}
 	return lease
 }
@@ -148,14 +176,20 @@ func (l *Local) Lease(ctx context.Context) Lease {
 // unscopedHolder returns a reason to wait if this sidecar may belong to a cluster that runs without a scope, as during
 // an upgrade. Kafka cannot tell such a cluster from one in another namespace, but --join can.
 func (l *Local) unscopedHolder(ctx context.Context) string {
+	// An address that refuses connections has no running sidecar.
 	outcome := l.LastJoin().Outcome
 	foundAllPeers := outcome == replicate.JoinSucceeded || outcome == replicate.JoinRefused
-	lease, err := mirror.Marker{}, errNoMirror
+
+	var lease mirror.Marker
+	err := errNoMirror
 	if l.Mirror != nil {
 		lease, err = l.Mirror.UnscopedLease(ctx)
 	}
+
+	// UnscopedLease ignores holders in other scopes, so a holder that has a scope has ours.
+	holderMayBePeer := lease.Holder.Scope() != "" || !foundAllPeers
 	switch {
-	case lease.Active && (lease.Holder.Scope() != "" || !foundAllPeers):
+	case lease.Active && holderMayBePeer:
 		return l.Mirror.ConflictWith(lease).Error()
 	case err == nil || foundAllPeers:
 		return ""
@@ -179,45 +213,81 @@ func (l *Local) Search(ctx context.Context, lease Lease) {
 		l.searchedAt = time.Now()
 		l.JoinSoon()
 	}
-	if lease.Holder != "" && lease.HeldBy != l.followed && l.Scope() != "" && l.KnownClusterID() == "" {
-		l.followed = lease.HeldBy
-		ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
-		defer cancel()
-		_, _ = l.Elect(ctx, Wait, lease) // only to join the winner, which --join also finds, but later
+
+	isNewHolder := lease.Holder != "" && lease.HeldBy != l.followed
+	if !isNewHolder || !l.isScopedNewcomer() {
+		return
 	}
+	l.followed = lease.HeldBy
+
+	// The election is read only to join its winner. If that fails, --join finds it too, but later.
+	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
+	defer cancel()
+	_, _ = l.Elect(ctx, Wait, lease)
 }
 
 // Elect implements Environment. A sidecar that loses joins the winner. With the action Wait, it does not stand.
 func (l *Local) Elect(ctx context.Context, action Action, lease Lease) (stoodAt time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, electionTimeout)
 	defer cancel()
-	unscoped, scope := settings.InternalGroupPrefix+l.Identity.Cluster, l.Scope()
-	topic := unscoped
-	if action.recovers() {
-		topic = lease.Group
-	} else if scope != "" {
-		topic += "." + scope
-	}
+
 	self := l.Identity
 	self.Address = l.GossipAddr()
-	proposal := upstream.Proposal{Value: l.ID(), Note: self.ClientID(), Check: func(expired bool) error {
-		if stoodAt = time.Now(); action == Wait || action == BootstrapFirst && expired {
+	proposal := upstream.Proposal{Value: l.ID(), Note: self.ClientID()}
+	proposal.Check = func(recordsExpired bool) error {
+		stoodAt = time.Now()
+
+		// A topic whose records have expired looks unused, but there has been an election.
+		isTooLateForFirst := action == BootstrapFirst && recordsExpired
+		if action == Wait || isTooLateForFirst {
 			return errNotStanding
 		}
 		return nil
-	}}
-	replace := action == Bootstrap || action.recovers()
-	decision, err := l.Upstream.Decide(ctx, topic, proposal, tenure, replace)
-	if upstream.IsTopicRefused(err) && topic != unscoped {
-		decision, err = l.Upstream.Decide(ctx, unscoped, proposal, tenure, replace)
 	}
-	switch winner := mirror.ParseIdentity(decision.Note, ""); {
-	case decision.New:
+
+	decision, err := l.propose(ctx, action, lease, proposal)
+	if decision.New {
 		return stoodAt, nil
-	case errors.Is(err, errNotStanding):
-		err = nil
-	case decision.Winner != l.ID() && scope != "" && winner.Scope() == scope && time.Since(decision.At) < winnerAddressTTL:
+	}
+	if errors.Is(err, errNotStanding) {
+		return time.Time{}, nil
+	}
+	l.joinWinner(decision)
+	return time.Time{}, err
+}
+
+// propose takes part in the election for an action, in the topic that all its candidates use.
+func (l *Local) propose(ctx context.Context, action Action, lease Lease,
+	proposal upstream.Proposal) (upstream.Decision, error) {
+	unscoped := settings.InternalGroupPrefix + l.Identity.Cluster
+	topic := unscoped
+	if action.recovers() {
+		topic = lease.Group
+	} else if scope := l.Scope(); scope != "" {
+		topic = unscoped + "." + scope
+	}
+
+	// These actions have made sure that the cluster of the last winner is gone.
+	mayReplaceWinner := action == Bootstrap || action.recovers()
+	decision, err := l.Upstream.Decide(ctx, topic, proposal, tenure, mayReplaceWinner)
+
+	// ACLs or a policy may allow only the unscoped name.
+	if upstream.IsTopicRefused(err) && topic != unscoped {
+		return l.Upstream.Decide(ctx, unscoped, proposal, tenure, mayReplaceWinner)
+	}
+	return decision, err
+}
+
+// joinWinner joins another sidecar that has just won an election, without waiting for DNS to list it.
+func (l *Local) joinWinner(decision upstream.Decision) {
+	addressIsFresh := time.Since(decision.At) < winnerAddressTTL
+	if decision.Winner == l.ID() || !addressIsFresh {
+		return
+	}
+
+	// Without a common scope, the winner may belong to another application with the same name.
+	winner := mirror.ParseIdentity(decision.Note, "")
+	if scope := l.Scope(); scope != "" && winner.Scope() == scope {
 		l.JoinPeer(winner.Address)
 	}
-	return time.Time{}, err
 }

@@ -15,8 +15,8 @@ const (
 // pulse notices that the process has not been running. It is safe for concurrent use.
 type pulse struct {
 	mu     sync.Mutex
-	at     time.Time
-	missed bool
+	at     time.Time // of the last beat
+	missed bool      // two beats were more than maxPulseGap apart
 }
 
 // WatchSuspensions implements Environment.

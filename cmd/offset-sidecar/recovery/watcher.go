@@ -218,8 +218,8 @@ func (w *watch) watchLeaseDuring(ctx context.Context, work func()) {
 	}
 }
 
-// refreshState returns the sidecar's State. A recovery needs every cluster that it has ever met, so those are kept here:
-// gossip forgets them, and so does a sidecar whose data directory is quarantined.
+// refreshState returns the sidecar's State. A recovery needs every cluster that it has ever met, so those are kept
+// here: gossip forgets them, and so does a sidecar whose data directory is quarantined.
 func (w *watch) refreshState() State {
 	state := w.env.State()
 	if !w.Config.Recover {
