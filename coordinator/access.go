@@ -36,10 +36,15 @@ func (c *Coordinator) changeState(term uint64, f func(now time.Time, s *group.St
 	done := make(chan error, 1)
 	ran := c.onLoop(func() {
 		now := time.Now()
-		if c.activation == nil || c.activation.term != term || f != nil && c.diskIsFull(now) {
+		if c.activation == nil || c.activation.term != term {
 			done <- errNotReplicated
 			return
 		}
+		if f != nil && c.diskIsFull(now) {
+			done <- errNotReplicated
+			return
+		}
+
 		parked := &parkedReply{reply: group.Reply{ReadBarrier: true}, callback: func(err error) { done <- err }}
 		if f != nil {
 			effects := f(now, c.state)
@@ -84,7 +89,8 @@ func (c *Coordinator) Inventory(unapplied []replicate.Record) (h ownership.Inven
 	err = errors.New("the coordinator has not loaded the replica")
 	c.onLoop(func() {
 		if !c.discarded || c.rebuild() == nil {
-			h, err = c.ownership.Inventory(), nil
+			h = c.ownership.Inventory()
+			err = nil
 			for _, r := range unapplied {
 				c.ownership.AddUnapplied(&h, group.Record(r))
 			}

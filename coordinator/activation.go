@@ -154,10 +154,19 @@ func (a *activation) popExpired(now time.Time) []*parkedReply {
 // With 64 clients this measured a third more commits per second and a sixth less CPU per commit.
 func (c *Coordinator) nextEntry() (chan<- replicate.Entry, replicate.Entry) {
 	a := c.activation
-	if a == nil || a.takenCount == len(a.inflight) || a.takenCount > 0 && len(a.inflight)-a.takenCount == 1 ||
-		a.lingering(time.Now()) {
+	if a == nil || a.takenCount == len(a.inflight) {
 		return nil, replicate.Entry{}
 	}
+
+	// An entry is full once another has been opened behind it.
+	mayGrow := a.takenCount == len(a.inflight)-1
+	if mayGrow && a.takenCount > 0 {
+		return nil, replicate.Entry{}
+	}
+	if a.lingering(time.Now()) {
+		return nil, replicate.Entry{}
+	}
+
 	e := a.inflight[a.takenCount]
 	e.startSpan()
 	return c.log.Entries(), replicate.Entry{Term: a.term, Sequence: e.sequence, Records: e.records, Span: e.span}
@@ -176,7 +185,9 @@ func (a *activation) startLinger(e *entry, now time.Time) {
 	if next := a.openEntry(); next != nil {
 		waiting = next.requests
 	}
-	if a.lingerTarget = e.requests + waiting; a.lingerTarget < lingerMinRequests {
+
+	a.lingerTarget = e.requests + waiting
+	if a.lingerTarget < lingerMinRequests {
 		a.lingerTarget = 0
 	}
 	a.lingerUntil = now.Add(min(2*now.Sub(e.takenAt), maxLinger))
@@ -208,7 +219,8 @@ func (c *Coordinator) handleEvent(event replicate.Event) error {
 		}
 	case replicate.Failed:
 		if a := c.activation; a != nil && a.term == event.Term {
-			if !errors.Is(event.Err, replicate.ErrNotLeader) { // that is normal in a handover
+			// ErrNotLeader is normal during a leadership transfer.
+			if !errors.Is(event.Err, replicate.ErrNotLeader) {
 				c.logger.Warn("cannot append to the replicated log",
 					"term", event.Term, "sequence", event.Sequence, "err", event.Err)
 			}
@@ -323,14 +335,20 @@ func (c *Coordinator) activate(term uint64) error {
 	}
 	now := time.Now()
 	c.watchdogAt = now.Add(watchdogInterval)
-	c.diskFull, c.diskCheckedAt = false, time.Time{} // discard the previous activation's result
+
+	// The previous activation's check of the disk is out of date.
+	c.diskFull = false
+	c.diskCheckedAt = time.Time{}
+
 	c.applyEffects(now, 0, c.state.Activate(now, term))
 	c.router.Activate()
 	lapsed := c.mirror.MayHaveLapsed(now)
 	c.updateOwnership(func(now time.Time, m *ownership.Machine) { m.Activate(now, lapsed) })
-	if a.staleSequence = 0; lapsed {
+	a.staleSequence = 0
+	if lapsed {
 		a.staleSequence = a.sequence
 	}
+
 	c.activationStatus.set(true, term)
 	if !c.mirror.AwaitsLease() {
 		c.serve()
@@ -367,7 +385,8 @@ func (c *Coordinator) resignIfDue(now time.Time) {
 		return
 	}
 	term := c.resignTerm
-	c.resignTerm, c.resignAt = 0, time.Time{}
+	c.resignTerm = 0
+	c.resignAt = time.Time{}
 	c.leadership.Resign(term)
 }
 
@@ -433,9 +452,14 @@ func (c *Coordinator) startBarrier(now time.Time) {
 	if a == nil || a.barrierPending || len(a.nextBarrierWaiters) == 0 || now.Before(a.barrierRetryAt) {
 		return
 	}
-	a.barrierPending, a.barrierStart, a.barrierRetryAt = true, now, time.Time{}
+
+	a.barrierPending = true
+	a.barrierStart = now
+	a.barrierRetryAt = time.Time{}
+	a.barrierWaiters = a.nextBarrierWaiters
+	a.nextBarrierWaiters = nil
 	c.metrics.Add(tracing.ReadBarriers, 1)
-	a.barrierWaiters, a.nextBarrierWaiters = a.nextBarrierWaiters, nil
+
 	term := a.term
 	c.leadership.ReadBarrier(term, func(err error) {
 		select {
@@ -471,7 +495,8 @@ func (c *Coordinator) handleBarrierResult(result barrierResult) {
 		// expire at their deadline.
 		c.logger.Debug("read barrier failed", "term", result.term, "err", result.err)
 		waiting := slices.DeleteFunc(a.barrierWaiters, func(parked *parkedReply) bool { return parked.answered })
-		a.barrierWaiters, a.nextBarrierWaiters = nil, append(waiting, a.nextBarrierWaiters...)
+		a.barrierWaiters = nil
+		a.nextBarrierWaiters = append(waiting, a.nextBarrierWaiters...)
 		if len(a.nextBarrierWaiters) > 0 {
 			a.barrierRetryAt = now.Add(barrierRetryDelay)
 		}

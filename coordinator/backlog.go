@@ -16,8 +16,10 @@ import (
 // Groups and offsets may use half of Config.Memory. Unreplicated records may use 1/64, which covers a second or two on
 // a slow disk. A single request may exceed the limit.
 const (
-	stateMemoryDivisor, backlogMemoryDivisor = 2, 64
-	minBacklogBytes, maxBacklogBytes         = 1 << 20, 64 << 20
+	stateMemoryDivisor   = 2
+	backlogMemoryDivisor = 64
+	minBacklogBytes      = 1 << 20
+	maxBacklogBytes      = 64 << 20
 
 	recordOverhead = 200 // bytes of memory per record in flight, beyond its key and value
 )
@@ -37,7 +39,11 @@ func (c *Coordinator) backlogFull() bool {
 // postpone queues a request that may write if the backlog is full or others are already queued, and reports whether it
 // did. The session's later requests wait behind it.
 func (c *Coordinator) postpone(r *Request) bool {
-	if c.activation == nil || !c.backlogFull() && (c.postponed.Len() == 0 || c.runningPostponed) {
+	if c.activation == nil {
+		return false
+	}
+	wouldOvertake := c.postponed.Len() > 0 && !c.runningPostponed
+	if !wouldOvertake && !c.backlogFull() {
 		return false
 	}
 	if !c.state.MayWrite(&group.Input{Request: r.Body, Client: r.Client}) {

@@ -55,7 +55,7 @@ type Leadership interface {
 	// replica was still the leader in term after the call, so everything read before the call was current.
 	// replicate.ErrNotLeader means that the term is over. Any other error can be retried.
 	ReadBarrier(term uint64, done func(error))
-	// Resign steps down as the leader of term, unless that term is already over.
+	// Resign gives up the leadership of term, unless that term is already over.
 	Resign(term uint64)
 	// Full reports whether the disk is too full to append an entry safely.
 	Full() bool
@@ -323,7 +323,8 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	c.calls[call] = r
 	if joins, _ := api.Joins(r.Body); joins {
 		id, _ := api.SingleGroup(r.Body)
-		in.NewID, in.JustAdopted = uuid.NewString(), c.ownership.WasJustAdopted(now, id)
+		in.NewID = uuid.NewString()
+		in.JustAdopted = c.ownership.WasJustAdopted(now, id)
 		in.Waited = r.Waited(now)
 	}
 	if c.diskIsFull(now) && c.state.MayWrite(&in) {
@@ -355,7 +356,8 @@ func (c *Coordinator) diskIsFull(now time.Time) bool {
 			c.logger.Error("disk is full; rejecting commits and group changes",
 				"hint", "free up space on the volume of --data-dir")
 		}
-		c.diskFull, c.diskFullAt = true, now
+		c.diskFull = true
+		c.diskFullAt = now
 	case c.diskFull && now.Sub(c.diskFullAt) >= diskFullHoldTime:
 		c.diskFull = false
 		c.logger.Info("disk has free space again; accepting commits and group changes")
@@ -393,7 +395,8 @@ func (c *Coordinator) queueEffects(now time.Time, call uint64, effects group.Eff
 // park holds a reply back until the state it reports is replicated, the records it acknowledges are stored by every
 // in-sync replica, and a read barrier has completed if it needs one.
 func (c *Coordinator) park(now time.Time, parked *parkedReply) {
-	a, reply := c.activation, &parked.reply
+	a := c.activation
+	reply := &parked.reply
 	if n := len(a.inflight); n > 0 {
 		last := a.inflight[n-1]
 		last.replies = append(last.replies, parked)
@@ -417,7 +420,8 @@ func (c *Coordinator) park(now time.Time, parked *parkedReply) {
 
 // conditionMet records that one of a parked reply's conditions holds, and sends the reply after the last.
 func (c *Coordinator) conditionMet(parked *parkedReply) {
-	if parked.unmetConditions--; parked.unmetConditions == 0 {
+	parked.unmetConditions--
+	if parked.unmetConditions == 0 {
 		c.respond(parked)
 	}
 }
@@ -459,8 +463,14 @@ func (c *Coordinator) setTimer() {
 			earliest(a.lingerUntil)
 		}
 	}
-	if wake.IsZero() || !c.wakeAt.IsZero() && !wake.Before(c.wakeAt) {
-		return // firing early is harmless and avoids a reset on every request
+	if wake.IsZero() {
+		return
+	}
+
+	// Firing early is harmless, and avoids a reset on every request.
+	firesInTime := !c.wakeAt.IsZero() && !wake.Before(c.wakeAt)
+	if firesInTime {
+		return
 	}
 	c.wakeAt = wake
 	c.timer.Reset(time.Until(wake))
@@ -487,7 +497,8 @@ func (c *Coordinator) handleTimer() {
 	if late > pauseThreshold {
 		c.logger.Warn("process was paused; restarting all session timeouts", "for", late+watchdogInterval)
 		c.state.Rearm(now)
-		c.activation.pausedAt, c.activation.resumedAt = now.Add(-late), now
+		c.activation.pausedAt = now.Add(-late)
+		c.activation.resumedAt = now
 	}
 	c.expireParked(now)
 	if at := c.ownership.Deadline(); !at.IsZero() && !at.After(now) {

@@ -201,7 +201,7 @@ func TestDeactivationUndoesUnreplicatedRecords(t *testing.T) {
 	})
 }
 
-func TestAppendThatMeetsAHandoverIsNoWarning(t *testing.T) {
+func TestAppendDuringALeadershipTransferIsNoWarning(t *testing.T) {
 	for err, want := range map[error]bool{replicate.ErrNotLeader: false, errors.New("disk full"): true} {
 		bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 			var logged syncbuf.Buffer

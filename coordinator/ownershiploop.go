@@ -29,7 +29,8 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 	if upstream != nil {
 		upstream = hostCorrector{upstream, c}
 	}
-	c.upstream, c.mirror = upstream, mirror.New(config, localTopic, mirrorLoop{c}, upstream, c.logger, c.metrics)
+	c.upstream = upstream
+	c.mirror = mirror.New(config, localTopic, mirrorLoop{c}, upstream, c.logger, c.metrics)
 	c.ownershipConfig = ownership.Config{
 		Modes:                 config.Modes,
 		Transactions:          config.Transactions,
@@ -203,7 +204,8 @@ func (l routerLoop) Update(f func(now time.Time, m *ownership.Machine)) bool {
 
 // Route is on the path of every request, so it skips the work of an Update if there is no output.
 func (l routerLoop) Route(r *ownership.Request) ownership.Decision {
-	c, now := l.c, time.Now()
+	c := l.c
+	now := time.Now()
 	d := c.ownership.Route(now, r)
 	if c.ownership.HasOutput() || d.Verdict != ownership.Serve {
 		c.applyOwnershipOutput(now)
@@ -232,7 +234,8 @@ func (l routerLoop) Term() uint64 {
 
 func (l routerLoop) SendDeadline(ctx context.Context, term uint64) (time.Time, error) {
 	for {
-		began, done := time.Now(), make(chan error, 1)
+		began := time.Now()
+		done := make(chan error, 1)
 		l.c.leadership.ReadBarrier(term, func(err error) { done <- err })
 		select {
 		case err := <-done:

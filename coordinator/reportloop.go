@@ -40,7 +40,8 @@ func (l reportLoop) RefreshTopics(ctx context.Context, names []string) error {
 // serveReport responds to a report request. It skips the read barrier, because the client may be investigating why
 // barriers fail.
 func (c *Coordinator) serveReport(r *Request) {
-	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.sessions.Context()
+	req := r.Body.(*kmsg.DescribeConfigsRequest)
+	activeCtx := c.sessions.Context()
 	var one *report.Report
 	var all *report.List
 	var owner ownership.Owner
@@ -186,7 +187,8 @@ func (c *Coordinator) recordRejection(r group.Rejection) {
 // reject fails a request and records the refusal. It is for errors that persist until an operator acts.
 func (c *Coordinator) reject(r *Request, code int16, reason group.RejectReason, why, hint string) {
 	rejection := group.NewRejection(r.Body, &r.Client, code, reason)
-	rejection.Why, rejection.Hint = why, hint
+	rejection.Why = why
+	rejection.Hint = hint
 	c.recordRejection(rejection)
 	c.fail(r, code)
 }

@@ -22,7 +22,8 @@ func (c *Coordinator) restart(cause error) {
 		c.logger.Error("internal error; restarting the coordinator from the store", "err", cause)
 		cause = panics.Catch(func() {
 			c.resetState()
-			c.discarded, c.verifier.busy = true, false
+			c.discarded = true
+			c.verifier.busy = false
 			if r := c.sessions.Interrupted(); r != nil {
 				c.failAfterPanic(r)
 			}
@@ -60,7 +61,8 @@ func (c *Coordinator) failOnPanic(r *Request) func(error) {
 // resetState replaces the state with an empty one.
 func (c *Coordinator) resetState() {
 	s := group.NewState(c.config.Group)
-	c.state, c.ownership = s, ownership.New(c.ownershipConfig, s)
+	c.state = s
+	c.ownership = ownership.New(c.ownershipConfig, s)
 	if snapshots, ok := c.topics.(group.Snapshots); ok {
 		s.UseSnapshots(snapshots)
 	}
@@ -92,7 +94,8 @@ func (u *unansweredRequests) add(r *Request) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.done[r] = r.Done
-	r.Origin, r.Done = r, func(response kmsg.Response, err error) { u.answer(r, response, err) }
+	r.Origin = r
+	r.Done = func(response kmsg.Response, err error) { u.answer(r, response, err) }
 }
 
 // answer responds to r, unless that has already happened.

@@ -47,7 +47,8 @@ type startPartition struct {
 
 // applyStartRules wraps r.Done so that the rules fill in the response's missing offsets.
 func (c *Coordinator) applyStartRules(r *Request, req *kmsg.OffsetFetchRequest) {
-	done, term := r.Done, r.Term
+	done := r.Done
+	term := r.Term
 	r.Done = func(response kmsg.Response, err error) {
 		resp, _ := response.(*kmsg.OffsetFetchResponse)
 		unresolved := group.UnnamedTopics(req, c.topics)
@@ -78,7 +79,9 @@ func (c *Coordinator) fillStarts(ctx context.Context, term uint64, starts []star
 	c.readState(func(state *group.State) {
 		starts = slices.DeleteFunc(starts, func(s startPartition) bool {
 			consumers, subscribed := state.Subscribes(s.group, s.Topic)
-			mustCommit = mustCommit || consumers && subscribed
+			if consumers && subscribed {
+				mustCommit = true
+			}
 			return consumers && !subscribed
 		})
 	})
@@ -150,7 +153,8 @@ func (c *Coordinator) resolveStarts(ctx context.Context, starts []startPartition
 	if err := refreshTopics(ctx, c.topics, slices.Compact(unknown), nil); err != nil {
 		return err
 	}
-	now, byTime := time.Now(), map[int64][]startPartition{}
+	now := time.Now()
+	byTime := map[int64][]startPartition{}
 	for _, s := range starts {
 		switch {
 		case !exists(s):
@@ -199,10 +203,15 @@ func (c *Coordinator) commitStarts(now time.Time, state *group.State, starts []s
 	var commits []startPartition
 	for i, s := range starts {
 		consumers, subscribed := state.Subscribes(s.group, s.Topic)
-		local := c.ownership.Owner(s.group) == ownership.Owner{}
-		if *s.offset < 0 || !consumers || !subscribed || !local || c.stateMemoryFull() {
+		isConsumed := consumers && subscribed
+		if *s.offset < 0 || !isConsumed {
 			continue
 		}
+		isLocal := c.ownership.Owner(s.group) == ownership.Owner{}
+		if !isLocal || c.stateMemoryFull() {
+			continue
+		}
+
 		commits = append(commits, s)
 		if i == 0 || starts[i-1].group != s.group || starts[i-1].Topic != s.Topic {
 			c.logger.Info("group has no committed offsets; using the --start position",

@@ -28,7 +28,8 @@ func (c *Coordinator) upstreamUnreachable() bool {
 // result, because Kafka rejects commits for unknown topics. The session's later requests wait.
 func (c *Coordinator) lookUpTopics(r *Request) bool {
 	// An OffsetFetch looks topics up even after a failure, to notice if the upstream came back as a new cluster.
-	unreachable, topics := c.upstreamUnreachable(), group.Topics(c.topics)
+	unreachable := c.upstreamUnreachable()
+	topics := group.Topics(c.topics)
 	if isOffsetFetch(r) {
 		topics = strictTopics{topics, c.state}
 	} else if unreachable {
@@ -38,14 +39,18 @@ func (c *Coordinator) lookUpTopics(r *Request) bool {
 	if len(names)+len(ids) == 0 {
 		return false
 	}
-	optional, timeout, slowUntil := onlyStale || unreachable, refreshTimeout, &c.refreshSlowUntil
+	optional := onlyStale || unreachable
+	timeout := refreshTimeout
+	slowUntil := &c.refreshSlowUntil
 	switch {
 	case api.TraitsOf(r.Body).Heartbeat:
 		// librdkafka times out a KIP-848 join after one heartbeat interval, and the group polls for its topics anyway.
 		// The backoff is discarded, so that a slow lookup does not make other requests skip theirs.
-		optional, slowUntil = true, new(time.Time)
+		optional = true
+		slowUntil = new(time.Time)
 	case isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID):
-		timeout, slowUntil = noIDRefreshTimeout, &c.noIDRefreshSlowUntil
+		timeout = noIDRefreshTimeout
+		slowUntil = &c.noIDRefreshSlowUntil
 	}
 	if optional && time.Now().Before(*slowUntil) {
 		return false

@@ -104,7 +104,10 @@ func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGro
 	}
 	ownedUpstream := func(id string) bool { return remote != nil && c.groupOwner(id).IsUpstream() }
 	var batch []kmsg.ListGroupsResponseGroup // keeps the copying of the growing list off the loop
-	afterTurn := func() { all.Groups, batch = append(all.Groups, batch...), batch[:0] }
+	afterTurn := func() {
+		all.Groups = append(all.Groups, batch...)
+		batch = batch[:0]
+	}
 	if !c.eachGroup(activeCtx, func(s *group.State, id string) {
 		if g, ok := s.ListEntry(id, req); ok && !ownedUpstream(id) {
 			batch = append(batch, g)
@@ -125,8 +128,10 @@ func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGro
 	next := 0
 	c.runInTurns(activeCtx, func(s *group.State) bool {
 		g := remote.Groups[next]
-		if ownedUpstream(g.Group) || isUpstreamOnlyType(g.GroupType) && !s.Info(g.Group).Exists {
-			g.GroupType = cmp.Or(g.GroupType, group.ClassicType) // Kafka before 3.8 has no other type
+		existsOnlyUpstream := isUpstreamOnlyType(g.GroupType) && !s.Info(g.Group).Exists
+		if existsOnlyUpstream || ownedUpstream(g.Group) {
+			// Kafka before 3.8 has only classic groups, and reports no type.
+			g.GroupType = cmp.Or(g.GroupType, group.ClassicType)
 			batch = append(batch, g)
 		}
 		next++
@@ -140,7 +145,9 @@ func (c *Coordinator) serveInPieces(r *Request) bool {
 	if _, next := nextPiece(c.state, r.Body, 0, maxPieceWeight); next == 0 {
 		return false
 	}
-	whole, budget, start := r.Body.ResponseKind(), r.ResponseBudget, time.Now()
+	whole := r.Body.ResponseKind()
+	budget := r.ResponseBudget
+	start := time.Now()
 	if budget == nil {
 		budget = group.NewResponseBudget()
 	}

@@ -46,7 +46,8 @@ func (c *Coordinator) finishVerifying(names []string, err error) {
 	now := time.Now()
 	c.verifier.busy = false
 	if err != nil {
-		names, c.verifier.nextLookupAt = nil, now.Add(verifyInterval)
+		names = nil
+		c.verifier.nextLookupAt = now.Add(verifyInterval)
 	}
 	c.applySnapshots(now, names)
 	c.verifyCommits(now)

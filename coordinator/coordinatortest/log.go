@@ -190,11 +190,14 @@ func (l *Log) replicateAll(ctx context.Context) {
 			time.Sleep(time.Duration(l.AppendDelay.Load()))
 			event := replicate.Event{Term: e.Term, Sequence: e.Sequence}
 			if l.FailAppends.Load() {
-				event.Kind, event.Err = replicate.Failed, errors.New("entry was not replicated")
+				event.Kind = replicate.Failed
+				event.Err = errors.New("entry was not replicated")
 			} else {
 				l.addToHistory(e.Records)
-				event.Kind, event.Records = replicate.Applied, e.Records
-				event.Index, event.Stored = e.Sequence, !l.ReplicaLags.Load()
+				event.Kind = replicate.Applied
+				event.Records = e.Records
+				event.Index = e.Sequence
+				event.Stored = !l.ReplicaLags.Load()
 			}
 			select {
 			case l.events <- event:

@@ -9,11 +9,14 @@ import (
 // Commit returns a non-member commit for partition 0 of a topic.
 func Commit(topic string, offset int64) kmsg.Request {
 	r := kmsg.NewPtrOffsetCommitRequest()
-	r.Version, r.Group, r.Generation = 8, "g", -1
+	r.Version = 8
+	r.Group = "g"
+	r.Generation = -1
 	partition := kmsg.NewOffsetCommitRequestTopicPartition()
 	partition.Offset = offset
 	rt := kmsg.NewOffsetCommitRequestTopic()
-	rt.Topic, rt.Partitions = topic, append(rt.Partitions, partition)
+	rt.Topic = topic
+	rt.Partitions = append(rt.Partitions, partition)
 	r.Topics = append(r.Topics, rt)
 	return r
 }
@@ -25,7 +28,8 @@ func Fetch() kmsg.Request {
 	rg := kmsg.NewOffsetFetchRequestGroup()
 	rg.Group = "g"
 	rt := kmsg.NewOffsetFetchRequestGroupTopic()
-	rt.Topic, rt.Partitions = "orders", []int32{0}
+	rt.Topic = "orders"
+	rt.Partitions = []int32{0}
 	rg.Topics = append(rg.Topics, rt)
 	r.Groups = append(r.Groups, rg)
 	return r
@@ -58,7 +62,9 @@ func AlterConfigs(resources ...string) *kmsg.IncrementalAlterConfigsRequest {
 		for _, word := range words[1:] {
 			c := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: word, Op: kmsg.IncrementalAlterConfigOpDelete}
 			if name, value, sets := strings.Cut(word, "="); sets {
-				c.Name, c.Value, c.Op = name, &value, kmsg.IncrementalAlterConfigOpSet
+				c.Name = name
+				c.Value = &value
+				c.Op = kmsg.IncrementalAlterConfigOpSet
 			}
 			r.Configs = append(r.Configs, c)
 		}
@@ -70,7 +76,8 @@ func AlterConfigs(resources ...string) *kmsg.IncrementalAlterConfigsRequest {
 // ConsumerHeartbeat is a heartbeat with all fields, as clients send it when they join and after an error.
 func ConsumerHeartbeat(member string, epoch int32, owned ...int32) *kmsg.ConsumerGroupHeartbeatRequest {
 	req := ShortHeartbeat(member, epoch)
-	req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 20_000, []string{"orders"}
+	req.RebalanceTimeoutMillis = 20_000
+	req.SubscribedTopicNames = []string{"orders"}
 	req.Topics = OwnedPartitions(owned)
 	return req
 }
@@ -78,7 +85,10 @@ func ConsumerHeartbeat(member string, epoch int32, owned ...int32) *kmsg.Consume
 // ShortHeartbeat returns a KIP-848 heartbeat without the optional fields.
 func ShortHeartbeat(member string, epoch int32) *kmsg.ConsumerGroupHeartbeatRequest {
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Version, req.Group, req.MemberID, req.MemberEpoch = 1, "g", member, epoch
+	req.Version = 1
+	req.Group = "g"
+	req.MemberID = member
+	req.MemberEpoch = epoch
 	return req
 }
 
@@ -93,29 +103,35 @@ func OwnedPartitions(partitions []int32) []kmsg.ConsumerGroupHeartbeatRequestTop
 // DeleteGroup returns a DeleteGroups request.
 func DeleteGroup() *kmsg.DeleteGroupsRequest {
 	r := kmsg.NewPtrDeleteGroupsRequest()
-	r.Version, r.Groups = 2, []string{"g"}
+	r.Version = 2
+	r.Groups = []string{"g"}
 	return r
 }
 
 // ShareHeartbeat returns the heartbeat of a share group member.
 func ShareHeartbeat() *kmsg.ShareGroupHeartbeatRequest {
 	req := kmsg.NewPtrShareGroupHeartbeatRequest()
-	req.Version, req.GroupID, req.MemberID = 1, "g", "m"
+	req.Version = 1
+	req.GroupID = "g"
+	req.MemberID = "m"
 	return req
 }
 
 // StreamsHeartbeat returns the heartbeat of a streams group member.
 func StreamsHeartbeat() *kmsg.StreamsGroupHeartbeatRequest {
 	req := kmsg.NewPtrStreamsGroupHeartbeatRequest()
-	req.Group, req.MemberID = "g", "m"
+	req.Group = "g"
+	req.MemberID = "m"
 	return req
 }
 
 // JoinOrders returns the JoinGroup request of a new member that subscribes to orders.
 func JoinOrders() *kmsg.JoinGroupRequest {
 	join := kmsg.NewPtrJoinGroupRequest()
-	join.Group, join.ProtocolType = "g", "consumer"
-	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 1800000, 10000
+	join.Group = "g"
+	join.ProtocolType = "consumer"
+	join.SessionTimeoutMillis = 1800000
+	join.RebalanceTimeoutMillis = 10000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{
 		Name:     "range",
 		Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"orders"}}).AppendTo(nil),
@@ -129,7 +145,8 @@ func CommitWide(id string, partitions int, offset int64) kmsg.Request {
 	req.Group, req.Topics[0].Partitions = id, nil
 	for p := range partitions {
 		one := kmsg.NewOffsetCommitRequestTopicPartition()
-		one.Partition, one.Offset = int32(p), offset
+		one.Partition = int32(p)
+		one.Offset = offset
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, one)
 	}
 	return req
@@ -138,8 +155,12 @@ func CommitWide(id string, partitions int, offset int64) kmsg.Request {
 // TxnCommit returns a transactional non-member commit for partition 0 of orders.
 func TxnCommit(producer int64, epoch int16, offset int64) *kmsg.TxnOffsetCommitRequest {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.Version, req.Group, req.Generation = 3, "g", -1
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "copier", producer, epoch
+	req.Version = 3
+	req.Group = "g"
+	req.Generation = -1
+	req.TransactionalID = "copier"
+	req.ProducerID = producer
+	req.ProducerEpoch = epoch
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{
 		Topic:      "orders",
 		Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}},

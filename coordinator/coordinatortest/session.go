@@ -28,7 +28,8 @@ type Result struct {
 func (res *Result) Done(response kmsg.Response, err error) {
 	res.Mutex.Lock()
 	defer res.Mutex.Unlock()
-	res.Response, res.Err = response, err
+	res.Response = response
+	res.Err = err
 	res.Calls++
 }
 

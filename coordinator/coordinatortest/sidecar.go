@@ -41,7 +41,8 @@ var (
 // GroupConfig returns the default group config with a Catalog, and without the initial rebalance delay.
 func GroupConfig() group.Config {
 	config := group.DefaultConfig()
-	config.InitialRebalanceDelay, config.Catalog = 0, Catalog{}
+	config.InitialRebalanceDelay = 0
+	config.Catalog = Catalog{}
 	return config
 }
 
@@ -97,7 +98,10 @@ func (s *Sidecar) MirrorConfig(modes ownership.Modes) mirror.Config {
 func (s *Sidecar) RunTest(c Coordinator, m *mirror.Mirror, test func()) {
 	ctx, cancel := context.WithCancel(s.T.Context())
 	mirroring, stop := context.WithCancel(ctx)
-	s.coordinator, s.Mirror, s.StopMirror, s.MirrorDone = c, m, stop, make(chan struct{})
+	s.coordinator = c
+	s.Mirror = m
+	s.StopMirror = stop
+	s.MirrorDone = make(chan struct{})
 	var all sync.WaitGroup
 	all.Go(func() { _ = c.Run(ctx) })
 	all.Go(func() { m.Run(mirroring); close(s.MirrorDone) })
@@ -131,7 +135,8 @@ func (s *Sidecar) Restart(between func()) {
 	between()
 	ctx, stop := context.WithCancel(s.T.Context())
 	ended := make(chan struct{})
-	s.StopMirror, s.MirrorDone = stop, ended
+	s.StopMirror = stop
+	s.MirrorDone = ended
 	go func() {
 		s.Mirror.Run(ctx)
 		close(ended)

@@ -19,7 +19,8 @@ func (t *Topics) Topic(name string) ([16]byte, int32, bool) {
 	if n := t.partitionsPerTopic.Load(); n > 0 {
 		return [16]byte{15: 1}, n, true
 	}
-	if name == "orders" && !t.Deleted.Load() && !t.Hidden.Load() || t.ExtraTopics[name] {
+	isVisibleOrders := name == "orders" && !t.Deleted.Load() && !t.Hidden.Load()
+	if isVisibleOrders || t.ExtraTopics[name] {
 		return [16]byte{1, byte(t.Recreations.Load())}, 3, true
 	}
 	return [16]byte{}, 0, false

@@ -105,7 +105,8 @@ func (x *Transactions) applyToFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Off
 			if req.Topics != nil {
 				return
 			}
-			at, resp.Topics = len(resp.Topics), append(resp.Topics, kmsg.OffsetFetchResponseTopic{Topic: "orders"})
+			at = len(resp.Topics)
+			resp.Topics = append(resp.Topics, kmsg.OffsetFetchResponseTopic{Topic: "orders"})
 		}
 		t := &resp.Topics[at]
 		i := slices.IndexFunc(t.Partitions, func(candidate kmsg.OffsetFetchResponseTopicPartition) bool {
@@ -130,7 +131,8 @@ func (x *Transactions) applyToFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Off
 		p := &resp.Topics[at].Partitions[i]
 		for _, pending := range x.pending {
 			if _, ok := pending[p.Partition]; ok {
-				p.Offset, p.ErrorCode = -1, kerr.UnstableOffsetCommit.Code
+				p.Offset = -1
+				p.ErrorCode = kerr.UnstableOffsetCommit.Code
 			}
 		}
 	}

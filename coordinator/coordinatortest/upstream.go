@@ -183,7 +183,8 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 		Request: req, NewID: uuid.NewString(), Client: group.Client{ID: api.ClientIDOf(ctx)},
 	})
 	if j, ok := response.(*kmsg.JoinGroupResponse); ok && u.ListsMembersToLeader && len(j.Members) == 0 {
-		j.LeaderID, j.Members = j.MemberID, []kmsg.JoinGroupResponseMember{{MemberID: j.MemberID}}
+		j.LeaderID = j.MemberID
+		j.Members = []kmsg.JoinGroupResponseMember{{MemberID: j.MemberID}}
 	}
 	if u.LacksRead {
 		omitRead(response)
@@ -244,9 +245,11 @@ func (u *Upstream) withhold(req *kmsg.OffsetFetchRequest, f *kmsg.OffsetFetchRes
 	for i := range f.Topics {
 		for j := range f.Topics[i].Partitions {
 			if p := &f.Topics[i].Partitions[j]; u.HideTopics && f.Topics[i].Topic == "orders" {
-				p.Offset, p.ErrorCode = -1, kerr.TopicAuthorizationFailed.Code
+				p.Offset = -1
+				p.ErrorCode = kerr.TopicAuthorizationFailed.Code
 			} else if req.RequireStable && req.Group == "g" && u.Pending[p.Partition] {
-				p.Offset, p.ErrorCode = -1, kerr.UnstableOffsetCommit.Code
+				p.Offset = -1
+				p.ErrorCode = kerr.UnstableOffsetCommit.Code
 			}
 		}
 	}
@@ -254,7 +257,8 @@ func (u *Upstream) withhold(req *kmsg.OffsetFetchRequest, f *kmsg.OffsetFetchRes
 
 // describeOtherType handles describe requests that involve a non-classic group. It returns nil for all others.
 func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
-	as, id := api.NoGroup, ""
+	as := api.NoGroup
+	id := ""
 	switch r := req.(type) {
 	case *kmsg.DescribeGroupsRequest:
 		if u.OtherType.Type == api.NoGroup || r.Groups[0] != "g" {
@@ -267,11 +271,14 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 		if u.KIP848 {
 			return nil, nil
 		}
-		as, id = api.ConsumerGroup, r.Groups[0]
+		as = api.ConsumerGroup
+		id = r.Groups[0]
 	case *kmsg.ShareGroupDescribeRequest:
-		as, id = api.ShareGroup, r.GroupIDs[0]
+		as = api.ShareGroup
+		id = r.GroupIDs[0]
 	case *kmsg.StreamsGroupDescribeRequest:
-		as, id = api.StreamsGroup, r.Groups[0]
+		as = api.StreamsGroup
+		id = r.Groups[0]
 	default:
 		return nil, nil
 	}
@@ -285,7 +292,8 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 	}
 	var names []string
 	if u.OtherType.Type == as && id == "g" {
-		code, names = 0, u.OtherType.Members
+		code = 0
+		names = u.OtherType.Members
 	}
 	switch as {
 	case api.ConsumerGroup:
@@ -364,7 +372,8 @@ func (u *Upstream) heartbeatOtherType(req kmsg.Request) kmsg.Response {
 		return nil
 	}
 	info := u.State.Info("g")
-	inUse := u.OtherType.Type != api.NoGroup || info.Exists && as == api.ShareGroup || info.Members > 0
+	blocksShareGroup := info.Exists && as == api.ShareGroup
+	inUse := u.OtherType.Type != api.NoGroup || blocksShareGroup || info.Members > 0
 	if u.OtherType.Type != as && inUse {
 		return api.ErrorResponse(req, kerr.GroupIDNotFound.Code)
 	}
@@ -376,8 +385,11 @@ func (u *Upstream) heartbeatOtherType(req kmsg.Request) kmsg.Response {
 func (u *Upstream) commitInTransaction(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) (kmsg.Response, error) {
 	if req.Generation >= 0 || req.MemberID != "" {
 		beat := kmsg.NewPtrHeartbeatRequest()
-		beat.Version, beat.Group = 3, req.Group
-		beat.MemberID, beat.Generation, beat.InstanceID = req.MemberID, req.Generation, req.InstanceID
+		beat.Version = 3
+		beat.Group = req.Group
+		beat.MemberID = req.MemberID
+		beat.Generation = req.Generation
+		beat.InstanceID = req.InstanceID
 		response, err := u.execute(ctx, group.Input{Request: beat})
 		if err != nil {
 			return nil, err
@@ -395,7 +407,8 @@ func (u *Upstream) execute(ctx context.Context, in group.Input) (kmsg.Response, 
 	}
 	u.calls++
 	call := u.calls
-	in.Call, in.Topics = call, u.Topics
+	in.Call = call
+	in.Topics = u.Topics
 	effects := u.State.Step(time.Now(), in)
 	for {
 		u.Collect(effects)
@@ -474,8 +487,11 @@ func (u *Upstream) Members(t *testing.T) string {
 func (u *Upstream) JoinDirectly(t *testing.T, memberID string) *kmsg.JoinGroupResponse {
 	t.Helper()
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Group, req.ProtocolType, req.MemberID = "g", "consumer", memberID
-	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10000, 10000
+	req.Group = "g"
+	req.ProtocolType = "consumer"
+	req.MemberID = memberID
+	req.SessionTimeoutMillis = 10000
+	req.RebalanceTimeoutMillis = 10000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	resp := u.MustRequest(t, req).(*kmsg.JoinGroupResponse)
 	if resp.ErrorCode == kerr.MemberIDRequired.Code {
@@ -498,7 +514,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 	set := func(resource string, values map[string]*string, only bool) int16 {
 		for name, value := range values {
-			if u.GroupConfigs == nil || value != nil && *value == "wrong" {
+			isInvalid := value != nil && *value == "wrong"
+			if u.GroupConfigs == nil || isInvalid {
 				return kerr.InvalidRequest.Code
 			}
 			if name == HeartbeatConfig && value != nil && *value == "500" { // below the brokers' minimum
@@ -608,8 +625,11 @@ func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request
 
 // fetchGroup handles an OffsetFetch of version 8 or later, for one group.
 func (u *Upstream) fetchGroup(ctx context.Context, in group.Input, f *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
-	g, one := f.Groups[0], kmsg.NewPtrOffsetFetchRequest()
-	one.Version, one.Group, one.RequireStable = 7, g.Group, f.RequireStable
+	g := f.Groups[0]
+	one := kmsg.NewPtrOffsetFetchRequest()
+	one.Version = 7
+	one.Group = g.Group
+	one.RequireStable = f.RequireStable
 	for _, t := range g.Topics {
 		one.Topics = append(one.Topics, kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}

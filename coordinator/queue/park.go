@@ -37,7 +37,8 @@ func (s *Sessions) Wake(key string) {
 func (s *Sessions) unpark(now time.Time) {
 	n := countDue(s.parked, now)
 	due := append(s.woken, s.parked[:n]...)
-	s.woken, s.parked = nil, slices.Delete(s.parked, 0, n)
+	s.woken = nil
+	s.parked = slices.Delete(s.parked, 0, n)
 	for _, w := range due {
 		s.resume(w.session, s.Submit)
 	}

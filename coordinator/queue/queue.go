@@ -54,7 +54,8 @@ func (q *Queue) Pop() { q.pop(q.sessions.Submit) }
 
 func (q *Queue) pop(then func(*Request)) {
 	first := q.waiting[0]
-	if q.waiting = q.waiting[1:]; len(q.waiting) == 0 {
+	q.waiting = q.waiting[1:]
+	if len(q.waiting) == 0 {
 		q.waiting = nil
 	}
 	q.sessions.resume(first.session, then)

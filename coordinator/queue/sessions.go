@@ -65,7 +65,8 @@ func (s *Sessions) OnBehalfOf(r *Request, f func(*Request)) {
 
 // Interrupted returns, once, the request that was being served when the event loop panicked, or nil.
 func (s *Sessions) Interrupted() (r *Request) {
-	r, s.current = s.current, nil
+	r = s.current
+	s.current = nil
 	return r
 }
 
@@ -86,7 +87,8 @@ func (s *Sessions) resume(w *waitingSession, then func(*Request)) {
 	s.OnBehalfOf(w.first, then)
 
 	later := w.later
-	w.first, w.later = nil, nil
+	w.first = nil
+	w.later = nil
 	for i, r := range later {
 		if next := s.bySession[w.id]; next != nil {
 			if len(next.later) == 0 {
@@ -114,7 +116,8 @@ func (s *Sessions) Await(r *Request) (resume func(then func())) {
 // RunAsync makes r wait while work runs in a new goroutine, and afterwards calls then on the event loop. If work
 // panics, the event loop does.
 func (s *Sessions) RunAsync(r *Request, work func(context.Context), then func()) {
-	resume, ctx := s.Await(r), s.Context()
+	resume := s.Await(r)
+	ctx := s.Context()
 	go func() {
 		if cause := panics.Catch(func() { work(ctx) }); cause != nil {
 			s.onLoop(func() { s.OnBehalfOf(r, func(*Request) { panic(cause) }) })
@@ -138,8 +141,11 @@ func (s *Sessions) RequeueAll() {
 		s.cancel()
 	}
 	sessions := s.bySession
-	s.bySession, s.ctx, s.cancel = map[group.Session]*waitingSession{}, nil, nil
-	s.parked, s.woken = nil, nil
+	s.bySession = map[group.Session]*waitingSession{}
+	s.ctx = nil
+	s.cancel = nil
+	s.parked = nil
+	s.woken = nil
 	for _, q := range s.queues {
 		q.waiting = nil
 	}
