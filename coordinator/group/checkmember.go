@@ -45,8 +45,8 @@ func (c *classicGroup) validateTxnCommit(_ *Input, req *kmsg.TxnOffsetCommitRequ
 	return code
 }
 
-func (n *consumerGroup) validateTxnCommit(in *Input, req *kmsg.TxnOffsetCommitRequest) int16 {
-	m := n.byID[req.MemberID]
+func (g *consumerGroup) validateTxnCommit(in *Input, req *kmsg.TxnOffsetCommitRequest) int16 {
+	m := g.byID[req.MemberID]
 	switch {
 	case m == nil:
 		return errUnknownMember

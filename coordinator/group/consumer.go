@@ -126,32 +126,32 @@ func newConsumerGroup(epoch int32) *consumerGroup {
 	}
 }
 
-// start makes n the group's state machine and arms its timers.
-func (n *consumerGroup) start(s *State, g *group) {
-	g.setMachine(n, &n.machineBase)
-	n.topics.pollTimer.handler, n.assignor = topicPoll{n}, n.assignorName(&s.cfg.Consumer)
-	for _, m := range n.sortedMembers() {
+// start makes g the group's state machine and arms its timers.
+func (g *consumerGroup) start(s *State, entry *group) {
+	entry.setMachine(g, &g.machineBase)
+	g.topics.pollTimer.handler, g.assignor = topicPoll{g}, g.assignorName(&s.cfg.Consumer)
+	for _, m := range g.sortedMembers() {
 		m.lastPoll, m.changedAt = s.now, s.now // the real times are unknown
 		m.delivery.Changed(s.now)
-		n.resetSession(s, m)
-		n.updateRevocationTimer(s, m)
+		g.resetSession(s, m)
+		g.updateRevocationTimer(s, m)
 	}
-	if len(n.byID) > 0 {
-		s.timers.arm(&n.topics.pollTimer, s.now, fastTopicPollInterval)
+	if len(g.byID) > 0 {
+		s.timers.arm(&g.topics.pollTimer, s.now, fastTopicPollInterval)
 	}
 }
 
-func (n *consumerGroup) stop(s *State) {
-	s.timers.cancel(&n.topics.pollTimer)
-	for _, m := range n.byID {
+func (g *consumerGroup) stop(s *State) {
+	s.timers.cancel(&g.topics.pollTimer)
+	for _, m := range g.byID {
 		s.timers.cancel(&m.sessionTimer)
 		s.timers.cancel(&m.deadlineTimer)
 	}
 }
 
 // sortedMembers returns the members in the order of Kafka's RangeAssignor: static members first, by instance id.
-func (n *consumerGroup) sortedMembers() []*consumerMember {
-	return slices.SortedFunc(maps.Values(n.byID), func(a, b *consumerMember) int {
+func (g *consumerGroup) sortedMembers() []*consumerMember {
+	return slices.SortedFunc(maps.Values(g.byID), func(a, b *consumerMember) int {
 		switch {
 		case a.instance != nil && b.instance != nil:
 			return cmp.Or(cmp.Compare(*a.instance, *b.instance), cmp.Compare(a.id, b.id))
@@ -164,43 +164,43 @@ func (n *consumerGroup) sortedMembers() []*consumerMember {
 	})
 }
 
-func (n *consumerGroup) add(m *consumerMember) {
-	m.owner, m.sessionTimer.handler, m.deadlineTimer.handler = n, m, memberDeadline{m}
-	n.byID[m.id] = m
-	n.indexProfile(m, 1)
-	n.indexPartitions(m, 1)
+func (g *consumerGroup) add(m *consumerMember) {
+	m.owner, m.sessionTimer.handler, m.deadlineTimer.handler = g, m, memberDeadline{m}
+	g.byID[m.id] = m
+	g.indexProfile(m, 1)
+	g.indexPartitions(m, 1)
 }
 
 // indexProfile updates the group's counters and indexes when a member's profile is added (1) or removed (-1).
-func (n *consumerGroup) indexProfile(m *consumerMember, delta int) {
+func (g *consumerGroup) indexProfile(m *consumerMember, delta int) {
 	switch {
 	case m.instance == nil:
 	case delta > 0:
-		n.static[*m.instance] = m
-	case n.static[*m.instance] == m:
-		delete(n.static, *m.instance)
+		g.static[*m.instance] = m
+	case g.static[*m.instance] == m:
+		delete(g.static, *m.instance)
 	}
 	if m.isClassic() {
-		n.classicMembers += delta
+		g.classicMembers += delta
 	}
 	for _, p := range m.protocols {
-		addCount(n.protocolCounts, p.name, delta)
+		addCount(g.protocolCounts, p.name, delta)
 	}
-	n.bytes += delta * m.size()
-	m.subscription = n.refSubscription(m.subscription, delta)
+	g.bytes += delta * m.size()
+	m.subscription = g.refSubscription(m.subscription, delta)
 }
 
 // indexPartitions is like indexProfile for a member's epoch and partitions.
-func (n *consumerGroup) indexPartitions(m *consumerMember, delta int) {
-	if n.isReconciled(m) {
-		n.reconciledCount += delta
+func (g *consumerGroup) indexPartitions(m *consumerMember, delta int) {
+	if g.isReconciled(m) {
+		g.reconciledCount += delta
 	}
 	for _, list := range [][]assignedPartition{m.assigned, m.revoking} {
 		for _, p := range list {
 			if delta > 0 {
-				n.owners[p.partitionID] = m
-			} else if n.owners[p.partitionID] == m {
-				delete(n.owners, p.partitionID)
+				g.owners[p.partitionID] = m
+			} else if g.owners[p.partitionID] == m {
+				delete(g.owners, p.partitionID)
 			}
 		}
 	}
@@ -217,115 +217,115 @@ func addCount[K comparable](counts map[K]int, key K, delta int) (changed bool) {
 	return before == 0
 }
 
-func (n *consumerGroup) isReconciled(m *consumerMember) bool {
-	return m.state == memberStable && m.epoch == n.assignmentEpoch
+func (g *consumerGroup) isReconciled(m *consumerMember) bool {
+	return m.state == memberStable && m.epoch == g.assignmentEpoch
 }
 
 // setProfile replaces and stores a member's profile.
-func (n *consumerGroup) setProfile(s *State, m *consumerMember, p profile) {
-	kept := n.refSubscription(p.subscription, 1) // so that topics in both subscriptions never appear unused
-	n.indexProfile(m, -1)
+func (g *consumerGroup) setProfile(s *State, m *consumerMember, p profile) {
+	kept := g.refSubscription(p.subscription, 1) // so that topics in both subscriptions never appear unused
+	g.indexProfile(m, -1)
 	m.profile = p
-	n.indexProfile(m, 1)
-	n.refSubscription(kept, -1)
-	s.putIfChanged(n.group, keyMember, m.id, m.encodeProfile())
+	g.indexProfile(m, 1)
+	g.refSubscription(kept, -1)
+	s.putIfChanged(g.group, keyMember, m.id, m.encodeProfile())
 }
 
 // addAndStore adds a member and writes its records. The profile is written last, because the other records are ignored
 // without it.
-func (n *consumerGroup) addAndStore(s *State, m *consumerMember) {
-	n.add(m)
+func (g *consumerGroup) addAndStore(s *State, m *consumerMember) {
+	g.add(m)
 	m.lastPoll = s.now
-	n.putMember(s, m)
-	if !n.topics.pollTimer.armed {
-		s.timers.arm(&n.topics.pollTimer, s.now, topicPollInterval)
+	g.putMember(s, m)
+	if !g.topics.pollTimer.armed {
+		s.timers.arm(&g.topics.pollTimer, s.now, topicPollInterval)
 	}
 }
 
-func (n *consumerGroup) putMember(s *State, m *consumerMember) {
-	s.putIfChanged(n.group, keyOwned, m.id, m.encodeOwned())
-	s.putIfChanged(n.group, keyTarget, m.id, encodeTarget(m.target))
-	s.putIfChanged(n.group, keyMember, m.id, m.encodeProfile())
+func (g *consumerGroup) putMember(s *State, m *consumerMember) {
+	s.putIfChanged(g.group, keyOwned, m.id, m.encodeOwned())
+	s.putIfChanged(g.group, keyTarget, m.id, encodeTarget(m.target))
+	s.putIfChanged(g.group, keyMember, m.id, m.encodeProfile())
 }
 
 // removeAndDelete removes a member and deletes its records.
-func (n *consumerGroup) removeAndDelete(s *State, m *consumerMember) {
+func (g *consumerGroup) removeAndDelete(s *State, m *consumerMember) {
 	s.timers.cancel(&m.sessionTimer)
 	s.timers.cancel(&m.deadlineTimer)
-	delete(n.byID, m.id)
-	n.indexProfile(m, -1)
-	n.indexPartitions(m, -1)
+	delete(g.byID, m.id)
+	g.indexProfile(m, -1)
+	g.indexPartitions(m, -1)
 	for _, key := range []int16{keyMember, keyOwned, keyTarget} {
-		s.putIfChanged(n.group, key, m.id, nil)
+		s.putIfChanged(g.group, key, m.id, nil)
 	}
 }
 
 // replaceMember transfers a member's profile and partitions to a new member id, without a rebalance.
-func (n *consumerGroup) replaceMember(s *State, old *consumerMember, id string) *consumerMember {
+func (g *consumerGroup) replaceMember(s *State, old *consumerMember, id string) *consumerMember {
 	m := &consumerMember{profile: old.profile, assigned: forSuccessor(old.owned()), target: old.target}
 	m.id = id
-	kept := n.refSubscription(m.subscription, 1)
-	n.removeAndDelete(s, old)
-	n.addAndStore(s, m)
-	n.refSubscription(kept, -1)
+	kept := g.refSubscription(m.subscription, 1)
+	g.removeAndDelete(s, old)
+	g.addAndStore(s, m)
+	g.refSubscription(kept, -1)
 	return m
 }
 
 // fenceMembers removes members from the group (consumerGroupFenceMembers). The caller has already recorded the causes.
-func (n *consumerGroup) fenceMembers(s *State, departing ...*consumerMember) {
-	if n.mayDowngrade(s, departing) {
-		n.downgrade(s, departing)
+func (g *consumerGroup) fenceMembers(s *State, departing ...*consumerMember) {
+	if g.mayDowngrade(s, departing) {
+		g.downgrade(s, departing)
 		return
 	}
-	n.bumpEpoch(s)
+	g.bumpEpoch(s)
 	for _, m := range departing {
-		n.removeAndDelete(s, m)
+		g.removeAndDelete(s, m)
 	}
-	n.dropUnusedTopics(s)
-	if len(n.byID) == 0 {
-		s.timers.cancel(&n.topics.pollTimer)
+	g.dropUnusedTopics(s)
+	if len(g.byID) == 0 {
+		s.timers.cancel(&g.topics.pollTimer)
 	}
-	n.maybeEndRebalance(s)
+	g.maybeEndRebalance(s)
 }
 
 // bumpEpoch increments the group epoch. Its record precedes the records of the change that caused it, so an append that
 // is truncated between them causes a redundant assignment, never a missed one.
-func (n *consumerGroup) bumpEpoch(s *State) {
-	n.epoch++
-	n.needsReassignment = false
-	if n.rebalance == nil {
-		n.beginRebalance(s)
-		n.stateTimestamp = s.now.UnixMilli()
+func (g *consumerGroup) bumpEpoch(s *State) {
+	g.epoch++
+	g.needsReassignment = false
+	if g.rebalance == nil {
+		g.beginRebalance(s)
+		g.stateTimestamp = s.now.UnixMilli()
 	}
-	s.putGroupRecord(n.group, keyEpochs, n.encodeEpochs())
+	s.putGroupRecord(g.group, keyEpochs, g.encodeEpochs())
 }
 
 // maybeEndRebalance ends the rebalance if the group is empty or every member has reached its target.
-func (n *consumerGroup) maybeEndRebalance(s *State) {
-	r, outcome := n.rebalance, Assigned
+func (g *consumerGroup) maybeEndRebalance(s *State) {
+	r, outcome := g.rebalance, Assigned
 	switch {
 	case r == nil:
 		return
-	case len(n.byID) == 0:
+	case len(g.byID) == 0:
 		outcome = Emptied
-	case n.epoch > n.assignmentEpoch || n.reconciledCount < len(n.byID):
+	case g.epoch > g.assignmentEpoch || g.reconciledCount < len(g.byID):
 		return
 	}
-	n.stateTimestamp = s.now.UnixMilli()
-	r.Generation, r.Members, r.Joined = n.epoch, len(n.byID), s.now
-	r.Causes, n.causes = n.causes, nil
-	n.endRebalance(s, outcome)
+	g.stateTimestamp = s.now.UnixMilli()
+	r.Generation, r.Members, r.Joined = g.epoch, len(g.byID), s.now
+	r.Causes, g.causes = g.causes, nil
+	g.endRebalance(s, outcome)
 }
 
-func (n *consumerGroup) resetSession(s *State, m *consumerMember) {
-	s.timers.arm(&m.sessionTimer, s.now, n.sessionTimeoutOf(s, m))
+func (g *consumerGroup) resetSession(s *State, m *consumerMember) {
+	s.timers.arm(&m.sessionTimer, s.now, g.sessionTimeoutOf(s, m))
 }
 
-func (n *consumerGroup) sessionTimeoutOf(s *State, m *consumerMember) time.Duration {
+func (g *consumerGroup) sessionTimeoutOf(s *State, m *consumerMember) time.Duration {
 	if m.isClassic() {
 		return m.sessionTimeout
 	}
-	return s.configOf(n.group.id).sessionTimeout
+	return s.configOf(g.group.id).sessionTimeout
 }
 
 // expire removes a member whose session has timed out.
@@ -349,7 +349,7 @@ func (m *consumerMember) armDeadline(s *State, why RebalanceReason) {
 }
 
 // updateRevocationTimer arms the rebalance timeout of a member that must revoke partitions, and cancels it otherwise.
-func (n *consumerGroup) updateRevocationTimer(s *State, m *consumerMember) {
+func (g *consumerGroup) updateRevocationTimer(s *State, m *consumerMember) {
 	switch {
 	case m.isClassic(): // its join, sync and heartbeat handlers set the deadline
 	case m.state == unrevokedPartitions:

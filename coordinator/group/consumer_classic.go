@@ -12,9 +12,9 @@ import (
 // leader, and the coordinator computes their assignment. Their requests are never parked.
 
 // join follows GroupMetadataManager.classicGroupJoinToConsumerGroup.
-func (n *consumerGroup) join(s *State, j *joinRequest) {
-	if len(n.byID) == 0 {
-		n.convertEmptyToClassic(s).join(s, j)
+func (g *consumerGroup) join(s *State, j *joinRequest) {
+	if len(g.byID) == 0 {
+		g.convertEmptyToClassic(s).join(s, j)
 		return
 	}
 	id := j.MemberID
@@ -22,23 +22,23 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 		id = kafkaUUID(s.in.NewID)
 	}
 	switch {
-	case !n.supports(j):
+	case !g.supports(j):
 		s.failJoin(j.call, "", errInconsistentProtocol)
 		return
 	case j.MemberID == "" && j.InstanceID == nil && j.Version >= 4:
 		s.failJoin(j.call, id, errMemberIDRequired)
 		return
 	}
-	m, metadata := n.memberOfRetry(j.MemberID, j.client), kmsg.NewConsumerMemberMetadata()
+	m, metadata := g.memberOfRetry(j.MemberID, j.client), kmsg.NewConsumerMemberMetadata()
 	switch rej := (*rejection)(nil); {
 	case m != nil:
 		id = m.id
 	case j.InstanceID == nil:
-		m = n.byID[id]
+		m = g.byID[id]
 	case j.MemberID == "":
-		m = n.static[*j.InstanceID]
+		m = g.static[*j.InstanceID]
 	default:
-		if m, rej = n.findMember(id, j.InstanceID); rej != nil {
+		if m, rej = g.findMember(id, j.InstanceID); rej != nil {
 			s.failJoin(j.call, "", rej.code)
 			return
 		}
@@ -50,28 +50,28 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 	who := identity{id, j.InstanceID, j.client.ID, j.client.Host}
 	p := classicProfile(who, &metadata, j.protocols, j.rebalanceTimeout, j.sessionTimeout)
 	if m == nil && j.InstanceID == nil {
-		m = n.findPredecessor(s, &p)
+		m = g.findPredecessor(s, &p)
 	}
-	if rej := n.checkLimits(s, m, &p); rej != nil {
+	if rej := g.checkLimits(s, m, &p); rej != nil {
 		s.rejectOverLimit(j, "", &rej.Problem)
 		return
 	}
-	n.applyClassicJoin(s, j, m, p, &metadata)
+	g.applyClassicJoin(s, j, m, p, &metadata)
 }
 
 // applyClassicJoin executes a join that has passed validation.
-func (n *consumerGroup) applyClassicJoin(
+func (g *consumerGroup) applyClassicJoin(
 	s *State, j *joinRequest, m *consumerMember, p profile, metadata *kmsg.ConsumerMemberMetadata,
 ) {
 	var replaced *consumerMember
 	if m != nil && m.id != p.id && !m.isClassic() {
 		replaced = m
 	}
-	m, resubscribed := n.updateMember(s, m, p, j.Reason)
+	m, resubscribed := g.updateMember(s, m, p, j.Reason)
 	s.controls[j.Group].noteJoin(m.id, j.protocols)
-	n.assignIfDue(s, true) // a classic member cannot pick up its assignment with a later heartbeat
-	n.reconcile(s, m, n.topics.reportedByClassic(s.catalog, m, metadata), resubscribed, m.epoch)
-	n.resetSession(s, m)
+	g.assignIfDue(s, true) // a classic member cannot pick up its assignment with a later heartbeat
+	g.reconcile(s, m, g.topics.reportedByClassic(s.catalog, m, metadata), resubscribed, m.epoch)
+	g.resetSession(s, m)
 	m.recordRequest(s)
 	m.lastPoll = s.now
 	m.armDeadline(s, NotSynced)
@@ -79,19 +79,19 @@ func (n *consumerGroup) applyClassicJoin(
 	resp := kmsg.NewPtrJoinGroupResponse()
 	resp.Version, resp.MemberID, resp.Generation = j.Version, m.id, m.epoch
 	resp.ProtocolType, resp.Protocol = new(consumerType), &m.protocols[0].name
-	if replaced != nil && n.mayDowngrade(s, nil) {
+	if replaced != nil && g.mayDowngrade(s, nil) {
 		var departing []*consumerMember
-		if n.reconciledCount < len(n.byID) {
+		if g.reconciledCount < len(g.byID) {
 			departing = append(departing, replaced)
 		}
-		resp.Protocol = n.downgrade(s, departing).protocol
+		resp.Protocol = g.downgrade(s, departing).protocol
 	}
 	s.respond(s.in.Call, resp)
 }
 
 // supports follows ConsumerGroup.supportsClassicProtocols.
-func (n *consumerGroup) supports(j *joinRequest) bool {
-	supportedByAll := func(p protocol) bool { return n.protocolCounts[p.name] == n.classicMembers }
+func (g *consumerGroup) supports(j *joinRequest) bool {
+	supportedByAll := func(p protocol) bool { return g.protocolCounts[p.name] == g.classicMembers }
 	return j.ProtocolType == consumerType && slices.ContainsFunc(j.protocols, supportedByAll)
 }
 
@@ -134,8 +134,8 @@ func (all *groupTopics) reportedByClassic(
 }
 
 // classicMember returns the member that sent a Heartbeat or SyncGroup, or an error code.
-func (n *consumerGroup) classicMember(id string, instance *string, generation int32) (*consumerMember, int16) {
-	m, rej := n.findMember(id, instance)
+func (g *consumerGroup) classicMember(id string, instance *string, generation int32) (*consumerMember, int16) {
+	m, rej := g.findMember(id, instance)
 	switch {
 	case rej != nil:
 		return nil, rej.code
@@ -148,13 +148,13 @@ func (n *consumerGroup) classicMember(id string, instance *string, generation in
 }
 
 // sync follows classicGroupSyncToConsumerGroup.
-func (n *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
-	m, code := n.classicMember(req.MemberID, req.InstanceID, req.Generation)
+func (g *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
+	m, code := g.classicMember(req.MemberID, req.InstanceID, req.Generation)
 	switch {
 	case code != 0:
 	case differs(req.ProtocolType, new(consumerType)) || differs(req.Protocol, &m.protocols[0].name):
 		code = errInconsistentProtocol
-	case n.assignmentEpoch > m.epoch && m.state != unrevokedPartitions:
+	case g.assignmentEpoch > m.epoch && m.state != unrevokedPartitions:
 		code = m.requestRejoin(s)
 	}
 	resp := syncError(req.Version, code)
@@ -162,25 +162,25 @@ func (n *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		if m.deadlineCause == NotSynced {
 			s.timers.cancel(&m.deadlineTimer)
 		}
-		n.resetSession(s, m)
+		g.resetSession(s, m)
 		m.recordRequest(s)
 		resp.ProtocolType, resp.Protocol = req.ProtocolType, req.Protocol
-		resp.MemberAssignment = n.classicAssignment(m, m.assigned)
+		resp.MemberAssignment = g.classicAssignment(m, m.assigned)
 		s.controls[req.Group].noteSync(m.id)
 	}
 	s.respond(s.in.Call, resp)
 }
 
 // heartbeat follows classicGroupHeartbeatToConsumerGroup.
-func (n *consumerGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
-	m, code := n.classicMember(req.MemberID, req.InstanceID, req.Generation)
+func (g *consumerGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
+	m, code := g.classicMember(req.MemberID, req.InstanceID, req.Generation)
 	if code != 0 {
 		return code
 	}
-	n.resetSession(s, m)
+	g.resetSession(s, m)
 	m.recordRequest(s)
-	if n.needsReassignment || m.epoch < n.epoch || m.state == unrevokedPartitions ||
-		m.state == unreleasedPartitions && !n.awaitsUnreleased(m) {
+	if g.needsReassignment || m.epoch < g.epoch || m.state == unrevokedPartitions ||
+		m.state == unreleasedPartitions && !g.awaitsUnreleased(m) {
 		return m.requestRejoin(s)
 	}
 	return 0
@@ -196,14 +196,14 @@ func (m *consumerMember) requestRejoin(s *State) int16 {
 }
 
 // leave follows classicGroupLeaveToConsumerGroup. Admins also use LeaveGroup to remove KIP-848 members.
-func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (codes []int16) {
+func (g *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (codes []int16) {
 	var departing []*consumerMember
 	seen := map[*consumerMember]bool{}
 	for _, l := range leaving {
-		if l.MemberID == "" && l.InstanceID != nil && n.static[*l.InstanceID] != nil {
-			l.MemberID = n.static[*l.InstanceID].id
+		if l.MemberID == "" && l.InstanceID != nil && g.static[*l.InstanceID] != nil {
+			l.MemberID = g.static[*l.InstanceID].id
 		}
-		m, rej := n.findMember(l.MemberID, l.InstanceID)
+		m, rej := g.findMember(l.MemberID, l.InstanceID)
 		if rej != nil {
 			codes = append(codes, rej.code)
 			continue
@@ -211,24 +211,24 @@ func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) 
 		if s.hasMoved(&m.connectionHistory, l.Reason) {
 			codes = append(codes, errUnknownMember)
 		} else if codes = append(codes, 0); !seen[m] {
-			n.noteDeparture(s, m.id, n.classicAssignment(m, m.owned()), l.Reason)
-			n.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, l.Reason)
+			g.noteDeparture(s, m.id, g.classicAssignment(m, m.owned()), l.Reason)
+			g.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, l.Reason)
 			departing, seen[m] = append(departing, m), true
 		}
 	}
 	if len(departing) > 0 {
-		n.fenceMembers(s, departing...)
+		g.fenceMembers(s, departing...)
 	}
 	return codes
 }
 
 // classicAssignment encodes partitions as a group leader would, in the same version as the member's subscription.
-func (n *consumerGroup) classicAssignment(m *consumerMember, list []assignedPartition) []byte {
+func (g *consumerGroup) classicAssignment(m *consumerMember, list []assignedPartition) []byte {
 	a := kmsg.ConsumerMemberAssignment{}
 	if m.isClassic() && len(m.protocols[0].metadata) >= 2 {
 		a.Version = min(max(int16(binary.BigEndian.Uint16(m.protocols[0].metadata)), 0), maxAssignmentVersion)
 	}
-	for _, t := range namedPartitions(&n.topics, noCatalog{}, list, assignedPartition.id) {
+	for _, t := range namedPartitions(&g.topics, noCatalog{}, list, assignedPartition.id) {
 		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}
 	return a.AppendTo(nil)

@@ -14,37 +14,37 @@ const (
 	ConsumerMemberType = 1
 )
 
-func (n *consumerGroup) state() string {
+func (g *consumerGroup) state() string {
 	switch {
-	case len(n.byID) == 0:
+	case len(g.byID) == 0:
 		return "Empty"
-	case n.epoch > n.assignmentEpoch:
+	case g.epoch > g.assignmentEpoch:
 		return "Assigning"
-	case n.reconciledCount < len(n.byID):
+	case g.reconciledCount < len(g.byID):
 		return "Reconciling"
 	}
 	return "Stable"
 }
 
-func (n *consumerGroup) info() groupInfo {
-	isEmpty := len(n.byID) == 0
+func (g *consumerGroup) info() groupInfo {
+	isEmpty := len(g.byID) == 0
 	return groupInfo{
 		groupType:      ConsumerType,
-		state:          n.state(),
+		state:          g.state(),
 		protocolType:   consumerType,
-		protocol:       n.assignor,
-		generation:     n.epoch,
-		stateTimestamp: n.stateTimestamp,
-		members:        len(n.byID),
+		protocol:       g.assignor,
+		generation:     g.epoch,
+		stateTimestamp: g.stateTimestamp,
+		members:        len(g.byID),
 		empty:          isEmpty,
 		idle:           isEmpty,
 	}
 }
 
-func (n *consumerGroup) eachMember() iter.Seq[memberInfo] {
+func (g *consumerGroup) eachMember() iter.Seq[memberInfo] {
 	return func(yield func(memberInfo) bool) {
-		for _, m := range n.sortedMembers() {
-			if !yield(memberInfo{&m.identity, nil, n.classicAssignment(m, m.owned()), m.firstCommit}) {
+		for _, m := range g.sortedMembers() {
+			if !yield(memberInfo{&m.identity, nil, g.classicAssignment(m, m.owned()), m.firstCommit}) {
 				return
 			}
 		}
@@ -63,8 +63,8 @@ func namedPartitions[T any](all *groupTopics, catalog Catalog, list []T, id func
 	return named
 }
 
-func (n *consumerGroup) addDetails(s *State, desc *Description) {
-	for i, m := range n.sortedMembers() {
+func (g *consumerGroup) addDetails(s *State, desc *Description) {
+	for i, m := range g.sortedMembers() {
 		d := &desc.Members[i]
 		d.Type, d.Epoch = ConsumerType, m.epoch
 		d.Pattern, d.Topics = m.subscription.pattern, append(d.Topics, m.subscription.names...)
@@ -74,26 +74,26 @@ func (n *consumerGroup) addDetails(s *State, desc *Description) {
 		d.SessionTimeout, d.RebalanceTimeout = millis(m.sessionTimer.timeout), millis(m.rebalanceTimeout)
 		d.LastSeen = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
 		m.consumerActivity.addTo(d)
-		d.Partitions = namedPartitions(&n.topics, s.catalog, m.assigned, assignedPartition.id)
+		d.Partitions = namedPartitions(&g.topics, s.catalog, m.assigned, assignedPartition.id)
 		switch {
 		case m.epoch == StaticLeaveEpoch:
 			d.Activity, d.Since = Away, m.changedAt
 		case m.state == unrevokedPartitions:
 			d.Activity, d.Since = Revoking, m.changedAt
-			d.Moving = namedPartitions(&n.topics, s.catalog, m.revoking, assignedPartition.id)
+			d.Moving = namedPartitions(&g.topics, s.catalog, m.revoking, assignedPartition.id)
 		case m.state == unreleasedPartitions:
-			missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return n.owners[p] == m })
+			missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return g.owners[p] == m })
 			d.Activity, d.Since = Expecting, m.changedAt
-			d.Moving = namedPartitions(&n.topics, s.catalog, missing, partitionID.id)
-		case m.epoch < n.epoch:
+			d.Moving = namedPartitions(&g.topics, s.catalog, missing, partitionID.id)
+		case m.epoch < g.epoch:
 			d.Activity, d.Since = NotNotified, desc.Began
 		}
 	}
 }
 
-func (n *consumerGroup) explainRejection(_ *State, req kmsg.Request, reason RejectReason) (why, hint string) {
+func (g *consumerGroup) explainRejection(_ *State, req kmsg.Request, reason RejectReason) (why, hint string) {
 	if join, _ := req.(*kmsg.JoinGroupRequest); join != nil && reason == RejectAssignor {
-		return explainProtocolMismatch(join, consumerType, n.protocolCounts, n.classicMembers)
+		return explainProtocolMismatch(join, consumerType, g.protocolCounts, g.classicMembers)
 	}
 	return "", ""
 }
@@ -104,17 +104,17 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 	for _, id := range req.Groups {
 		d := kmsg.NewConsumerGroupDescribeResponseGroup()
 		d.Group = id
-		switch n, ok := s.findAndLoad(id).machine().(*consumerGroup); {
+		switch g, ok := s.findAndLoad(id).machine().(*consumerGroup); {
 		case id == "":
 			d.ErrorCode = errInvalidGroup
 		case !ok:
 			d.ErrorCode = errGroupNotFound
 			d.ErrorMessage = new("Group " + id + " is not found, or is not a consumer group.")
-		case n.describedSize() > *budget:
+		case g.describedSize() > *budget:
 			d.ErrorCode = errServer
 		default:
-			*budget -= n.describedSize()
-			if n.describe(s, &d, budget); req.IncludeAuthorizedOperations {
+			*budget -= g.describedSize()
+			if g.describe(s, &d, budget); req.IncludeAuthorizedOperations {
 				d.AuthorizedOperations = groupOperations
 			}
 		}
@@ -125,15 +125,15 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 
 // describedSize returns the approximate size of the group in a response, excluding the topic entries of its
 // assignments.
-func (n *consumerGroup) describedSize() int { return 64 + n.bytes + 16*len(n.owners) }
+func (g *consumerGroup) describedSize() int { return 64 + g.bytes + 16*len(g.owners) }
 
 // describe fills in the group's description, and charges the topic entries to the response budget.
-func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, budget *int) {
-	d.State, d.Epoch, d.AssignmentEpoch = n.state(), n.epoch, n.assignmentEpoch
-	d.AssignorName = n.assignorName(&s.cfg.Consumer)
+func (g *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, budget *int) {
+	d.State, d.Epoch, d.AssignmentEpoch = g.state(), g.epoch, g.assignmentEpoch
+	d.AssignorName = g.assignorName(&s.cfg.Consumer)
 	described := func(topics iter.Seq2[[16]byte, []int32]) (a kmsg.Assignment) {
 		for id, partitions := range topics {
-			if name, known := n.topics.nameOf(s.catalog, id); known {
+			if name, known := g.topics.nameOf(s.catalog, id); known {
 				*budget -= topicEntryBytes + len(name)
 				a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{
 					TopicID:    id,
@@ -147,7 +147,7 @@ func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponse
 		})
 		return a
 	}
-	for _, m := range n.sortedMembers() {
+	for _, m := range g.sortedMembers() {
 		dm := kmsg.ConsumerGroupDescribeResponseGroupMember{
 			MemberID:             m.id,
 			InstanceID:           m.instance,

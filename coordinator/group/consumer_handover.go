@@ -11,13 +11,13 @@ import (
 // HandoverWaitsFor returns the members that hold up the handover of a KIP-848 group. Its classic members leave first.
 // The others then revoke their partitions, and leave once all have done so.
 func (s *State) HandoverWaitsFor(id string) []MemberName {
-	n, isConsumer := s.groups[id].machine().(*consumerGroup)
+	g, isConsumer := s.groups[id].machine().(*consumerGroup)
 	if !isConsumer {
 		return nil
 	}
 
 	var classic, reading, revoked []MemberName
-	for _, m := range n.sortedMembers() {
+	for _, m := range g.sortedMembers() {
 		switch {
 		case m.isClassic():
 			classic = append(classic, m.name())
@@ -40,27 +40,27 @@ func (s *State) HandoverWaitsFor(id string) []MemberName {
 // RebalanceTimeoutOf returns how long a member of a KIP-848 group may take to revoke partitions. It reports false if
 // there is no such member.
 func (s *State) RebalanceTimeoutOf(id, member string) (timeout time.Duration, isMember bool) {
-	n, isConsumer := s.groups[id].machine().(*consumerGroup)
-	if !isConsumer || n.byID[member] == nil {
+	g, isConsumer := s.groups[id].machine().(*consumerGroup)
+	if !isConsumer || g.byID[member] == nil {
 		return 0, false
 	}
-	return n.byID[member].rebalanceTimeout, true
+	return g.byID[member].rebalanceTimeout, true
 }
 
 // FenceUnrevoked removes members of a KIP-848 group because they have exceeded their rebalance timeout.
 func (e Editor) FenceUnrevoked(id string, members []string) {
-	n, isConsumer := e.s.groups[id].machine().(*consumerGroup)
+	g, isConsumer := e.s.groups[id].machine().(*consumerGroup)
 	if !isConsumer {
 		return
 	}
 
-	departing := slices.DeleteFunc(n.sortedMembers(), func(m *consumerMember) bool {
+	departing := slices.DeleteFunc(g.sortedMembers(), func(m *consumerMember) bool {
 		return !slices.Contains(members, m.id)
 	})
 	for _, m := range departing {
-		n.addCause(e.s, NotRevoked, &m.identity, m.rebalanceTimeout, nil)
+		g.addCause(e.s, NotRevoked, &m.identity, m.rebalanceTimeout, nil)
 	}
 	if len(departing) > 0 {
-		n.fenceMembers(e.s, departing...)
+		g.fenceMembers(e.s, departing...)
 	}
 }

@@ -52,13 +52,13 @@ func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatReq
 		s.rejectInvalid(in.Call, resp)
 		return
 	}
-	n, rej := s.consumerGroupFor(hb)
+	g, rej := s.consumerGroupFor(hb)
 	switch {
 	case rej != nil:
 	case req.MemberEpoch < 0:
-		rej = n.handleLeave(s, hb, resp)
+		rej = g.handleLeave(s, hb, resp)
 	default:
-		rej = n.handleHeartbeat(s, hb, resp)
+		rej = g.handleHeartbeat(s, hb, resp)
 	}
 	if rej != nil {
 		resp.ErrorCode, resp.ErrorMessage, s.problem = rej.code, new(rej.Error()), rej.Problem
@@ -118,8 +118,8 @@ func stringOrEmpty(s *string) string {
 // which is fatal for Java consumers.
 func (s *State) consumerGroupFor(hb *heartbeatRequest) (*consumerGroup, *rejection) {
 	m := s.findAndTouch(hb.Group).machine()
-	if n, ok := m.(*consumerGroup); ok {
-		return n, nil
+	if g, ok := m.(*consumerGroup); ok {
+		return g, nil
 	}
 	if hb.MemberEpoch != joinEpoch {
 		return nil, unknownMember(hb.MemberID)
@@ -132,14 +132,14 @@ func unknownMember(id string) *rejection {
 }
 
 // findMember returns the member with this member and instance id (validateConsumerGroupMember).
-func (n *consumerGroup) findMember(id string, instance *string) (*consumerMember, *rejection) {
+func (g *consumerGroup) findMember(id string, instance *string) (*consumerMember, *rejection) {
 	if instance == nil {
-		if m := n.byID[id]; m != nil {
+		if m := g.byID[id]; m != nil {
 			return m, nil
 		}
 		return nil, unknownMember(id)
 	}
-	switch m := n.static[*instance]; {
+	switch m := g.static[*instance]; {
 	case m == nil:
 		return nil, unknownMember(*instance)
 	case m.id != id:
@@ -150,92 +150,92 @@ func (n *consumerGroup) findMember(id string, instance *string) (*consumerMember
 }
 
 // handleLeave handles a heartbeat with a leave epoch (consumerGroupLeave).
-func (n *consumerGroup) handleLeave(
+func (g *consumerGroup) handleLeave(
 	s *State, hb *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
 ) *rejection {
-	m, rej := n.findMember(hb.MemberID, hb.InstanceID)
+	m, rej := g.findMember(hb.MemberID, hb.InstanceID)
 	if rej != nil {
 		return rej
 	}
 	resp.MemberID, resp.MemberEpoch = &hb.MemberID, hb.MemberEpoch
 	if hb.MemberEpoch == leaveEpoch {
-		n.noteDeparture(s, m.id, n.classicAssignment(m, m.owned()), nil)
-		n.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, nil)
-		n.fenceMembers(s, m)
+		g.noteDeparture(s, m.id, g.classicAssignment(m, m.owned()), nil)
+		g.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, nil)
+		g.fenceMembers(s, m)
 		return nil
 	}
-	n.setAssignment(s, m, memberAssignment{epoch: StaticLeaveEpoch, assigned: forSuccessor(m.assigned)}, m.epoch)
+	g.setAssignment(s, m, memberAssignment{epoch: StaticLeaveEpoch, assigned: forSuccessor(m.assigned)}, m.epoch)
 	return nil
 }
 
 // handleHeartbeat handles a regular or joining heartbeat. It changes nothing until all checks have passed.
-func (n *consumerGroup) handleHeartbeat(
+func (g *consumerGroup) handleHeartbeat(
 	s *State, hb *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
 ) *rejection {
-	if m := n.memberOfRetry(hb.MemberID, hb.client); m != nil { // resend the lost response
-		n.fillResponse(s, m, resp, true)
+	if m := g.memberOfRetry(hb.MemberID, hb.client); m != nil { // resend the lost response
+		g.fillResponse(s, m, resp, true)
 		return nil
 	}
 	id := hb.MemberID
 	if id == "" {
 		id = kafkaUUID(s.in.NewID)
 	}
-	m, rej := n.senderOf(s, hb, id)
+	m, rej := g.senderOf(s, hb, id)
 	if rej != nil {
 		return rej
 	}
 	if m != nil && m.state == unrevokedPartitions && hb.Topics == nil && m.delivery.DemandReport(s.now) {
-		n.resetSession(s, m)
+		g.resetSession(s, m)
 		return rejectf(errNotCoordinator, "the member has not reported its partitions").
 			withHint("send a full heartbeat")
 	}
 	p, profileChanged := hb.profile(m, id)
 	if m == nil && hb.InstanceID == nil {
-		m = n.findPredecessor(s, &p)
+		m = g.findPredecessor(s, &p)
 	}
 	if profileChanged {
-		if rej := n.checkLimits(s, m, &p); rej != nil {
+		if rej := g.checkLimits(s, m, &p); rej != nil {
 			return rej
 		}
 	}
-	if n.group == nil {
-		n.install(s, hb.Group)
+	if g.group == nil {
+		g.install(s, hb.Group)
 	}
 	resubscribed := false
 	if profileChanged {
-		m, resubscribed = n.updateMember(s, m, p, nil)
+		m, resubscribed = g.updateMember(s, m, p, nil)
 	}
-	n.assignIfDue(s, false)
+	g.assignIfDue(s, false)
 	reported := reportedByHeartbeat(hb.Topics)
-	assignmentChanged := n.reconcile(s, m, reported, resubscribed, hb.MemberEpoch)
+	assignmentChanged := g.reconcile(s, m, reported, resubscribed, hb.MemberEpoch)
 	if control := s.controls[hb.Group]; control.isBusy() { // a partition that it has just revoked need not wait
 		control.advance(s)
-		n.assignIfDue(s, false)
-		assignmentChanged = n.reconcile(s, m, reported, false, hb.MemberEpoch) || assignmentChanged
+		g.assignIfDue(s, false)
+		assignmentChanged = g.reconcile(s, m, reported, false, hb.MemberEpoch) || assignmentChanged
 	}
 	if reported != nil {
 		m.delivery.Reported(reported.equals(m.assigned))
 		m.reportedNone = hb.MemberEpoch != joinEpoch && reported.equals(nil)
 	}
 	withAssignment := assignmentChanged || IsFullHeartbeat(hb.ConsumerGroupHeartbeatRequest) || !m.delivery.Confirmed()
-	n.fillResponse(s, m, resp, withAssignment)
+	g.fillResponse(s, m, resp, withAssignment)
 	return nil
 }
 
 // memberOfRetry returns the member that an earlier copy of this request changed, or nil. A sidecar retries requests
 // after a failover. The client sees no error in that case, so it could not recover a lost assignment by itself.
-func (n *consumerGroup) memberOfRetry(id string, c *Client) *consumerMember {
+func (g *consumerGroup) memberOfRetry(id string, c *Client) *consumerMember {
 	from := requestID{c.Session, c.Ordinal}
 	if c.Ordinal == 0 {
 		return nil
 	}
 	if id != "" {
-		if m := n.byID[id]; m != nil && m.lastChangeRequest == from {
+		if m := g.byID[id]; m != nil && m.lastChangeRequest == from {
 			return m
 		}
 		return nil
 	}
-	for _, m := range n.byID {
+	for _, m := range g.byID {
 		if m.lastChangeRequest == from {
 			return m
 		}
@@ -253,22 +253,22 @@ func kafkaUUID(uuid string) string {
 
 // senderOf returns the member that sent a heartbeat, or the static member that the sender replaces. It returns nil for
 // a new member. It rejects a stale epoch, and an instance id that a live member still uses.
-func (n *consumerGroup) senderOf(s *State, hb *heartbeatRequest, id string) (*consumerMember, *rejection) {
+func (g *consumerGroup) senderOf(s *State, hb *heartbeatRequest, id string) (*consumerMember, *rejection) {
 	if hb.MemberEpoch != joinEpoch {
-		m, rej := n.findMember(id, hb.InstanceID)
+		m, rej := g.findMember(id, hb.InstanceID)
 		if rej == nil && hb.MemberEpoch != m.epoch && !m.mayUsePreviousEpoch(hb) {
 			rej = rejectf(errFencedEpoch, "the member's epoch is %d, not %d: it must revoke its partitions and rejoin",
 				m.epoch, hb.MemberEpoch)
 		}
 		return m, rej
 	}
-	if hb.InstanceID == nil || n.static[*hb.InstanceID] == nil {
-		return n.byID[id], nil
+	if hb.InstanceID == nil || g.static[*hb.InstanceID] == nil {
+		return g.byID[id], nil
 	}
-	m := n.static[*hb.InstanceID]
+	m := g.static[*hb.InstanceID]
 	// Unlike Kafka: a static member that was killed can be replaced without having left.
 	replaceable := m.id == id || m.isClassic() || m.epoch == StaticLeaveEpoch ||
-		s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m))
+		s.hasDisconnected(&m.connectionHistory, g.sessionTimeoutOf(s, m))
 	if !replaceable {
 		return nil, rejectf(errUnreleasedInstance, "the group.instance.id is still in use by %s", m.name()).
 			withHint(instanceFenced.Hint)
@@ -334,23 +334,23 @@ func (hb *heartbeatRequest) leavesProfileUnchanged(m *consumerMember) bool {
 }
 
 // checkLimits checks p against the group's limits, as the new profile of m or, if m is nil, of a new member.
-func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *rejection {
+func (g *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *rejection {
 	growth := p.size()
 	if m != nil {
 		growth -= m.size()
 	}
-	if m == nil && len(n.byID) >= s.cfg.Consumer.MaxSize {
+	if m == nil && len(g.byID) >= s.cfg.Consumer.MaxSize {
 		return rejectf(errMaxSize, "the group has reached --group-consumer-max-size").
 			withHint("stop some members, or raise the limit")
 	}
-	if rej := n.topics.checkLimits(p.subscription); rej != nil {
+	if rej := g.topics.checkLimits(p.subscription); rej != nil {
 		return rej
 	}
 	switch {
 	case p.size() > maxRecordBytes-2*maxStringBytes-16: // Kafka's error for a record that is too large
 		return rejectf(errServer, "the subscription exceeds the limit of 830 KiB").
 			withHint("subscribe to fewer topics, or use a pattern")
-	case growth > 0 && n.bytes+growth > maxMetadataBytes:
+	case growth > 0 && g.bytes+growth > maxMetadataBytes:
 		return rejectf(errMaxSize, "the members' subscriptions would exceed 32 MiB").
 			withHint("split the members into several groups, or subscribe with a pattern")
 	}
@@ -362,7 +362,7 @@ func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *re
 //
 // Unlike Kafka: the epoch is also bumped if the member's target has topics of the old pattern, because the new pattern
 // may never match anything.
-func (n *consumerGroup) updateMember(
+func (g *consumerGroup) updateMember(
 	s *State, m *consumerMember, p profile, reason *string,
 ) (_ *consumerMember, resubscribed bool) {
 	oldSub, why := noSubscription, Joined
@@ -371,50 +371,50 @@ func (n *consumerGroup) updateMember(
 	}
 	newSub := p.subscription
 	knownPattern := newSub.pattern != oldSub.pattern &&
-		(newSub.pattern == "" || n.topics.patternRefs[newSub.pattern] > 0)
-	unsubscribed := func(p partitionID) bool { return !newSub.has(n.topics.byID[p.topic]) }
+		(newSub.pattern == "" || g.topics.patternRefs[newSub.pattern] > 0)
+	unsubscribed := func(p partitionID) bool { return !newSub.has(g.topics.byID[p.topic]) }
 	losesTopics := m != nil && newSub.pattern != oldSub.pattern && slices.ContainsFunc(m.target, unsubscribed)
-	before := n.epoch
+	before := g.epoch
 	if knownPattern || losesTopics || !slices.Equal(oldSub.names, newSub.names) {
-		n.addCause(s, why, &p.identity, 0, reason)
-		n.bumpEpoch(s)
+		g.addCause(s, why, &p.identity, 0, reason)
+		g.bumpEpoch(s)
 	} else if newSub.pattern != oldSub.pattern {
-		n.addCause(s, why, &p.identity, 0, reason)
+		g.addCause(s, why, &p.identity, 0, reason)
 	}
-	if other := n.byID[p.id]; other != nil && other != m { // an existing member claims another member's instance id
-		n.addCause(s, StaticReplaced, &other.identity, 0, nil)
-		n.bumpEpoch(s)
-		n.removeAndDelete(s, other)
+	if other := g.byID[p.id]; other != nil && other != m { // an existing member claims another member's instance id
+		g.addCause(s, StaticReplaced, &other.identity, 0, nil)
+		g.bumpEpoch(s)
+		g.removeAndDelete(s, other)
 	}
 	switch {
 	case m == nil:
 		m = &consumerMember{profile: p}
-		n.addAndStore(s, m)
+		g.addAndStore(s, m)
 	case m.id != p.id:
 		// Only a restarted member's new assignor starts a rebalance. From Kafka 4.4, any member's can.
-		assignor := n.assignorName(&s.cfg.Consumer)
-		m = n.replaceMember(s, m, p.id)
-		if n.setProfile(s, m, p); n.epoch == before && assignor != n.assignorName(&s.cfg.Consumer) { // as in Kafka 4.4
-			n.addCause(s, MetadataChanged, &p.identity, 0, reason)
-			n.bumpEpoch(s)
+		assignor := g.assignorName(&s.cfg.Consumer)
+		m = g.replaceMember(s, m, p.id)
+		if g.setProfile(s, m, p); g.epoch == before && assignor != g.assignorName(&s.cfg.Consumer) { // as in Kafka 4.4
+			g.addCause(s, MetadataChanged, &p.identity, 0, reason)
+			g.bumpEpoch(s)
 		}
 	default:
-		n.setProfile(s, m, p)
+		g.setProfile(s, m, p)
 	}
-	if n.topics.resubscribed {
-		n.refreshTopics(s, false, n.epoch > before)
+	if g.topics.resubscribed {
+		g.refreshTopics(s, false, g.epoch > before)
 	}
 	return m, oldSub.key != newSub.key
 }
 
 // fillResponse fills in the response to a successful heartbeat, and restarts the member's session timer.
-func (n *consumerGroup) fillResponse(
+func (g *consumerGroup) fillResponse(
 	s *State, m *consumerMember, resp *kmsg.ConsumerGroupHeartbeatResponse, withAssignment bool,
 ) {
-	n.resetSession(s, m)
+	g.resetSession(s, m)
 	m.recordRequest(s)
 	id := m.id // the response outlives the Step
-	resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &id, m.epoch, millis(n.heartbeatInterval(s))
+	resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &id, m.epoch, millis(g.heartbeatInterval(s))
 	if !withAssignment {
 		return
 	}
@@ -428,25 +428,25 @@ func (n *consumerGroup) fillResponse(
 }
 
 // heartbeatInterval returns the interval that members are told to use.
-func (n *consumerGroup) heartbeatInterval(s *State) time.Duration {
-	config := s.configOf(n.group.id)
+func (g *consumerGroup) heartbeatInterval(s *State) time.Duration {
+	config := s.configOf(g.group.id)
 	if config.heartbeatInterval > 0 {
 		return config.heartbeatInterval
 	}
-	scaled := min(time.Duration(len(n.byID))*time.Second/maxHeartbeatsPerSecond, maxScaledInterval)
+	scaled := min(time.Duration(len(g.byID))*time.Second/maxHeartbeatsPerSecond, maxScaledInterval)
 	return min(max(s.cfg.Consumer.HeartbeatInterval, scaled), config.sessionTimeout/3)
 }
 
 // mayWrite returns false for a heartbeat that changes nothing, so that it does not have to wait for the log.
-func (n *consumerGroup) mayWrite(in *Input) bool {
+func (g *consumerGroup) mayWrite(in *Input) bool {
 	switch req := in.Request.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		m, hb := n.byID[req.MemberID], &heartbeatRequest{req, &in.Client}
+		m, hb := g.byID[req.MemberID], &heartbeatRequest{req, &in.Client}
 		if req.MemberEpoch <= 0 {
 			return true
 		}
-		assignmentDue := n.needsReassignment || n.epoch > n.assignmentEpoch
-		return m != nil && (assignmentDue || !n.isReconciled(m) || !hb.leavesProfileUnchanged(m))
+		assignmentDue := g.needsReassignment || g.epoch > g.assignmentEpoch
+		return m != nil && (assignmentDue || !g.isReconciled(m) || !hb.leavesProfileUnchanged(m))
 	case *kmsg.JoinGroupRequest:
 		return true
 	}

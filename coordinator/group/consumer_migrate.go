@@ -36,7 +36,7 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 		return nil, rejectf(errGroupNotFound, "the group has more members than --group-consumer-max-size allows").
 			withHint("stop some members, or raise the limit")
 	}
-	n := newConsumerGroup(max(c.generation, firstEpoch))
+	g := newConsumerGroup(max(c.generation, firstEpoch))
 	var members []*consumerMember
 	var subscriptions []*kmsg.ConsumerMemberMetadata
 	var assignments []kmsg.ConsumerMemberAssignment
@@ -57,7 +57,7 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 				displayName(c.protocolName())).withHint(stopFirstHint)
 		}
 		p := classicProfile(m.identity, metadata, m.protocols, m.rebalanceTimeout, m.sessionTimeout)
-		if rej := n.checkLimits(s, nil, &p); rej != nil {
+		if rej := g.checkLimits(s, nil, &p); rej != nil {
 			return nil, rej
 		}
 		next := &consumerMember{
@@ -67,22 +67,22 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 			connectionHistory: m.connectionHistory,
 			consumerActivity:  m.consumerActivity,
 		}
-		n.add(next)
+		g.add(next)
 		members = append(members, next)
 		subscriptions = append(subscriptions, metadata)
 		assignments = append(assignments, assignment)
 	}
-	for name, t := range n.topics.changes(s.catalog, false) {
-		n.topics.set(name, t)
+	for name, t := range g.topics.changes(s.catalog, false) {
+		g.topics.set(name, t)
 	}
-	return n, n.inheritAssignments(s, members, subscriptions, assignments)
+	return g, g.inheritAssignments(s, members, subscriptions, assignments)
 }
 
 // inheritAssignments assigns each member the partitions that the classic leader assigned to it.
 //
 // Unlike Kafka: a cooperative member also keeps the partitions that it owned at its last join and that have no new
 // owner, because it may still be consuming them.
-func (n *consumerGroup) inheritAssignments(
+func (g *consumerGroup) inheritAssignments(
 	s *State,
 	members []*consumerMember,
 	subscriptions []*kmsg.ConsumerMemberMetadata,
@@ -95,8 +95,8 @@ func (n *consumerGroup) inheritAssignments(
 			rej = rejectf(errLoading, "metadata for the assigned topic %s is not loaded yet", displayName(topic))
 		}
 		for _, index := range partitions {
-			if p := (partitionID{id, index}); known > 0 && index >= 0 && n.owners[p] == nil {
-				n.owners[p], m.assigned = m, append(m.assigned, assignedPartition{p, m.epoch})
+			if p := (partitionID{id, index}); known > 0 && index >= 0 && g.owners[p] == nil {
+				g.owners[p], m.assigned = m, append(m.assigned, assignedPartition{p, m.epoch})
 			}
 		}
 	}
@@ -124,43 +124,43 @@ func (n *consumerGroup) inheritAssignments(
 }
 
 // install makes a new or upgraded state machine the group's, and writes its records.
-func (n *consumerGroup) install(s *State, id string) {
-	g := s.addGroup(id)
-	g.lastUsed, n.stateTimestamp = s.now.UnixMilli(), s.now.UnixMilli()
-	if g.runtime != nil {
-		c := g.runtime.impl.(*classicGroup)
+func (g *consumerGroup) install(s *State, id string) {
+	entry := s.addGroup(id)
+	entry.lastUsed, g.stateTimestamp = s.now.UnixMilli(), s.now.UnixMilli()
+	if entry.runtime != nil {
+		c := entry.runtime.impl.(*classicGroup)
 		for _, m := range c.members {
 			s.failParked(c, m, m.id, errRebalance)
 		}
 		c.stop(s)
 		c.interruptRebalance(s)
 	}
-	n.start(s, g)
-	s.deleteRecords(g, consumerGroupType) // left over if an older version made the group classic
-	s.putGroupRecord(g, keyEpochs, n.encodeEpochs())
-	n.putTopics(s, n.topics.byName)
-	for _, m := range n.sortedMembers() {
-		n.putMember(s, m)
+	g.start(s, entry)
+	s.deleteRecords(entry, consumerGroupType) // left over if an older version made the group classic
+	s.putGroupRecord(entry, keyEpochs, g.encodeEpochs())
+	g.putTopics(s, g.topics.byName)
+	for _, m := range g.sortedMembers() {
+		g.putMember(s, m)
 	}
-	s.deleteRecords(g, groupTypes[0])
-	n.needsReassignment = !n.targetsAreComplete()
+	s.deleteRecords(entry, groupTypes[0])
+	g.needsReassignment = !g.targetsAreComplete()
 }
 
 // convertEmptyToClassic turns an empty consumer group into a classic group.
-func (n *consumerGroup) convertEmptyToClassic(s *State) *classicGroup {
-	n.stop(s)
+func (g *consumerGroup) convertEmptyToClassic(s *State) *classicGroup {
+	g.stop(s)
 	c := newClassicGroup()
 	c.stateTimestamp = s.now.UnixMilli()
-	s.installClassic(n.group, c)
-	s.putGroupRecord(n.group, keyGroup, encodeEmptyGroup(c.stateTimestamp))
-	s.deleteRecords(n.group, consumerGroupType)
+	s.installClassic(g.group, c)
+	s.putGroupRecord(g.group, keyGroup, encodeEmptyGroup(c.stateTimestamp))
+	s.deleteRecords(g.group, consumerGroupType)
 	return c
 }
 
 // mayDowngrade reports whether the group should become a classic group once the given members are removed
 // (validateOnlineDowngradeWithFencedMembers).
-func (n *consumerGroup) mayDowngrade(s *State, departing []*consumerMember) bool {
-	remaining, classics := len(n.byID)-len(departing), n.classicMembers
+func (g *consumerGroup) mayDowngrade(s *State, departing []*consumerMember) bool {
+	remaining, classics := len(g.byID)-len(departing), g.classicMembers
 	for _, m := range departing {
 		if m.isClassic() {
 			classics--
@@ -169,24 +169,24 @@ func (n *consumerGroup) mayDowngrade(s *State, departing []*consumerMember) bool
 	if !s.cfg.Consumer.Downgrades || remaining == 0 || classics < remaining || remaining > s.cfg.MaxSize {
 		return false
 	}
-	c := n.asClassic(departing)
-	fitsInRecords := c.size.nameBytes <= maxRoundBytes && groupKeySize(n.group.id)+c.baseRecordSize() <= maxRecordBytes
+	c := g.asClassic(departing)
+	fitsInRecords := c.size.nameBytes <= maxRoundBytes && groupKeySize(g.group.id)+c.baseRecordSize() <= maxRecordBytes
 	return fitsInRecords && c.size.largestMetadata <= maxLeaderMetadataBytes
 }
 
 // asClassic builds the equivalent classic group. Departing members are included as stubs and then removed in the usual
 // way, because the record of their departure is what makes the next active sidecar resume the rebalance.
-func (n *consumerGroup) asClassic(departing []*consumerMember) *classicGroup {
+func (g *consumerGroup) asClassic(departing []*consumerMember) *classicGroup {
 	c := newClassicGroup()
-	c.state, c.generation, c.protocolType = stable, n.epoch, new(consumerType)
-	for _, m := range n.sortedMembers() {
+	c.state, c.generation, c.protocolType = stable, g.epoch, new(consumerType)
+	for _, m := range g.sortedMembers() {
 		if !slices.Contains(departing, m) {
 			c.add(&member{
 				identity:          m.identity,
 				rebalanceTimeout:  m.rebalanceTimeout,
 				sessionTimeout:    m.sessionTimeout,
 				protocols:         slices.Clone(m.protocols),
-				assignment:        n.classicAssignment(m, m.assigned),
+				assignment:        g.classicAssignment(m, m.assigned),
 				connectionHistory: m.connectionHistory,
 				consumerActivity:  m.consumerActivity,
 			})
@@ -208,14 +208,14 @@ func (m *member) isDowngradeStub() bool {
 
 // downgrade converts the group to a classic group (GroupMetadataManager.convertToClassicGroup). It starts a rebalance
 // if any members are departing.
-func (n *consumerGroup) downgrade(s *State, departing []*consumerMember) *classicGroup {
-	c, g := n.asClassic(departing), n.group
-	n.stop(s)
-	s.installClassic(g, c)
+func (g *consumerGroup) downgrade(s *State, departing []*consumerMember) *classicGroup {
+	c, entry := g.asClassic(departing), g.group
+	g.stop(s)
+	s.installClassic(entry, c)
 	c.stateTimestamp = s.now.UnixMilli()
-	c.causes, c.rebalance, n.causes = n.causes, n.rebalance, nil
+	c.causes, c.rebalance, g.causes = g.causes, g.rebalance, nil
 	c.interruptRebalance(s)
-	s.putGroupRecord(g, keyGroup, c.encode())
+	s.putGroupRecord(entry, keyGroup, c.encode())
 	s.putRound(c)
 	for _, m := range departing {
 		s.removeMember(c, c.byID[m.id])
@@ -227,6 +227,6 @@ func (n *consumerGroup) downgrade(s *State, departing []*consumerMember) *classi
 		s.prepareRebalance(c)
 		s.flushGroups()
 	}
-	s.deleteRecords(g, consumerGroupType)
+	s.deleteRecords(entry, consumerGroupType)
 	return c
 }

@@ -12,10 +12,10 @@ import (
 const minConsumerCommitVersion = 9
 
 // validateCommit follows ConsumerGroup.validateOffsetCommit.
-func (n *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int32) int16 {
-	m, req := n.byID[id], s.in.Request.(*kmsg.OffsetCommitRequest)
+func (g *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int32) int16 {
+	m, req := g.byID[id], s.in.Request.(*kmsg.OffsetCommitRequest)
 	switch {
-	case epoch < 0 && len(n.byID) == 0:
+	case epoch < 0 && len(g.byID) == 0:
 		return 0
 	case m == nil:
 		return errUnknownMember
@@ -59,8 +59,8 @@ func (m *consumerMember) staleError() int16 {
 	return errStaleEpoch
 }
 
-func (n *consumerGroup) committed(s *State, id string) {
-	if m := n.byID[id]; m != nil {
+func (g *consumerGroup) committed(s *State, id string) {
+	if m := g.byID[id]; m != nil {
 		m.committed(s.now)
 	}
 }
@@ -70,11 +70,11 @@ func (n *consumerGroup) committed(s *State, id string) {
 // Unlike Kafka: a member that RemoveMembers has removed may still fetch. An application whose transaction was rejected
 // calls committed() to rewind, and the Java client throws the error instead of rejoining.
 // The error remains after a failover, or if direct KIP-848 consumers are in the group.
-func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
-	if id == nil && epoch < 0 || epoch > 0 && epoch <= n.removalEpoch {
+func (g *consumerGroup) validateFetch(id *string, epoch int32) int16 {
+	if id == nil && epoch < 0 || epoch > 0 && epoch <= g.removalEpoch {
 		return 0
 	}
-	switch m := n.byID[stringOrEmpty(id)]; {
+	switch m := g.byID[stringOrEmpty(id)]; {
 	case m == nil:
 		return errUnknownMember
 	case m.epoch != epoch:
@@ -85,27 +85,27 @@ func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 
 // subscribesTo reports whether the group subscribes to the topic. An unresolved pattern is assumed to match every
 // topic.
-func (n *consumerGroup) subscribesTo(topic string) bool {
-	topics := &n.topics
+func (g *consumerGroup) subscribesTo(topic string) bool {
+	topics := &g.topics
 	return topics.nameRefs[topic] > 0 || topics.byName[topic] != nil || topics.unresolved && len(topics.patternRefs) > 0
 }
 
-func (n *consumerGroup) subscription() iter.Seq[string] {
-	return slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(n.topics.nameRefs)), maps.Keys(n.topics.byName)))
+func (g *consumerGroup) subscription() iter.Seq[string] {
+	return slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(g.topics.nameRefs)), maps.Keys(g.topics.byName)))
 }
 
 // retention starts the retention period when the last member leaves.
 //
 // Unlike Kafka: the period does not start at each commit, which lets the offsets of a quiet topic expire as soon as the
 // last member leaves.
-func (n *consumerGroup) retention() (from int64, expire bool) {
-	if len(n.byID) == 0 {
-		return n.stateTimestamp, true
+func (g *consumerGroup) retention() (from int64, expire bool) {
+	if len(g.byID) == 0 {
+		return g.stateTimestamp, true
 	}
 	return -1, true
 }
 
 // topicName resolves the id of a subscribed topic, even while the upstream cluster is unavailable.
-func (n *consumerGroup) topicName(id [16]byte) (string, bool) {
-	return n.topics.nameOf(noCatalog{}, id)
+func (g *consumerGroup) topicName(id [16]byte) (string, bool) {
+	return g.topics.nameOf(noCatalog{}, id)
 }

@@ -124,10 +124,10 @@ func (gt *groupTopics) computeMatches(names map[string][]string, unresolved map[
 
 // reportExcessTopics reports that some matching topics are left unassigned. The report is attributed to a member that
 // subscribes with a pattern.
-func (n *consumerGroup) reportExcessTopics(s *State) {
-	members := n.sortedMembers()
+func (g *consumerGroup) reportExcessTopics(s *State) {
+	members := g.sortedMembers()
 	usesPattern := func(m *consumerMember) bool { return m.subscription.pattern != "" }
-	n.reportUnassigned(s, members[slices.IndexFunc(members, usesPattern)], "to subscribe with a pattern", Problem{
+	g.reportUnassigned(s, members[slices.IndexFunc(members, usesPattern)], "to subscribe with a pattern", Problem{
 		fmt.Sprintf("the group's patterns match more than %d topics, and the rest are not consumed", maxGroupTopics),
 		"split the topics into several groups",
 	})

@@ -135,20 +135,20 @@ type memberAssignment struct {
 
 // reconcile moves a member towards its target (CurrentAssignmentBuilder), and reports whether its assignment changed.
 // seenEpoch is the epoch that the member is known to have seen.
-func (n *consumerGroup) reconcile(
+func (g *consumerGroup) reconcile(
 	s *State, m *consumerMember, reported reportedPartitions, resubscribed bool, seenEpoch int32,
 ) bool {
-	defer n.maybeEndRebalance(s)
+	defer g.maybeEndRebalance(s)
 	stillRevoking := reported.mayOwnAny(m.revoking)
-	if !resubscribed && (n.isReconciled(m) || stillRevoking) {
+	if !resubscribed && (g.isReconciled(m) || stillRevoking) {
 		return false
 	}
-	wanted := s.controls[n.group.id].filterTarget(n, n.subscribedTarget(m))
+	wanted := s.controls[g.group.id].filterTarget(g, g.subscribedTarget(m))
 	next := memberAssignment{epoch: m.epoch, state: unrevokedPartitions}
 	for _, p := range m.assigned {
 		_, stays := slices.BinarySearchFunc(wanted, p.partitionID, partitionID.compare)
 		if stillRevoking { // while revoking, only unsubscribed topics are added to that (updateCurrentAssignment)
-			stays = m.subscription.has(n.topics.byID[p.topic])
+			stays = m.subscription.has(g.topics.byID[p.topic])
 		}
 		if stays {
 			next.assigned = append(next.assigned, p)
@@ -160,40 +160,40 @@ func (n *consumerGroup) reconcile(
 		next.revoking = append(next.revoking, m.revoking...)
 		sortOwned(next.revoking)
 	} else if !reported.mayOwnAny(next.revoking) {
-		next = n.grant(m, next.assigned, wanted)
+		next = g.grant(m, next.assigned, wanted)
 	}
 	same := slices.Equal(next.assigned, m.assigned)
 	if !same || next.epoch != m.epoch || next.state != m.state || !slices.Equal(next.revoking, m.revoking) {
-		n.setAssignment(s, m, next, seenEpoch)
+		g.setAssignment(s, m, next, seenEpoch)
 	}
 	return !same
 }
 
 // subscribedTarget returns the member's target without the topics that it has since unsubscribed from.
-func (n *consumerGroup) subscribedTarget(m *consumerMember) []partitionID {
-	if n.epoch == n.assignmentEpoch {
+func (g *consumerGroup) subscribedTarget(m *consumerMember) []partitionID {
+	if g.epoch == g.assignmentEpoch {
 		return m.target
 	}
 	return slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool {
-		return !m.subscription.has(n.topics.byID[p.topic])
+		return !m.subscription.has(g.topics.byID[p.topic])
 	})
 }
 
 // grant advances a member that has nothing left to revoke to the assignment epoch, and assigns it the target partitions
 // that no other member owns. Reconciliation gives a partition an owner nowhere else.
-func (n *consumerGroup) grant(m *consumerMember, kept []assignedPartition, wanted []partitionID) memberAssignment {
+func (g *consumerGroup) grant(m *consumerMember, kept []assignedPartition, wanted []partitionID) memberAssignment {
 	next := memberAssignment{
-		epoch:    n.assignmentEpoch,
+		epoch:    g.assignmentEpoch,
 		state:    memberStable,
 		assigned: make([]assignedPartition, 0, len(wanted)),
 	}
 	for _, p := range wanted {
 		since, has := findOwned(kept, p)
-		switch owner := n.owners[p]; {
+		switch owner := g.owners[p]; {
 		case has:
 			next.assigned = append(next.assigned, assignedPartition{p, since})
 		case owner == nil || owner == m:
-			next.assigned = append(next.assigned, assignedPartition{p, n.assignmentEpoch})
+			next.assigned = append(next.assigned, assignedPartition{p, g.assignmentEpoch})
 		default:
 			next.state = unreleasedPartitions
 		}
@@ -205,23 +205,23 @@ func (n *consumerGroup) grant(m *consumerMember, kept []assignedPartition, wante
 //
 // Unlike Kafka: the previous epoch is the last one that the member is known to have seen, so it can miss several
 // responses in a row.
-func (n *consumerGroup) setAssignment(s *State, m *consumerMember, next memberAssignment, seenEpoch int32) {
+func (g *consumerGroup) setAssignment(s *State, m *consumerMember, next memberAssignment, seenEpoch int32) {
 	if next.state != m.state || next.epoch != m.epoch {
 		m.changedAt = s.now
 	}
 	if !slices.Equal(next.assigned, m.assigned) {
 		m.delivery.Changed(s.now)
 	}
-	n.indexPartitions(m, -1)
+	g.indexPartitions(m, -1)
 	m.epoch, m.state, m.assigned, m.revoking = next.epoch, next.state, next.assigned, next.revoking
 	m.previousEpoch, m.lastChangeRequest = seenEpoch, requestID{s.in.Client.Session, s.in.Client.Ordinal}
-	n.indexPartitions(m, 1)
-	s.putIfChanged(n.group, keyOwned, m.id, m.encodeOwned())
-	n.updateRevocationTimer(s, m)
+	g.indexPartitions(m, 1)
+	s.putIfChanged(g.group, keyOwned, m.id, m.encodeOwned())
+	g.updateRevocationTimer(s, m)
 }
 
 // awaitsUnreleased reports whether another member still owns part of this member's target
 // (waitingOnUnreleasedPartition).
-func (n *consumerGroup) awaitsUnreleased(m *consumerMember) bool {
-	return slices.ContainsFunc(m.target, func(p partitionID) bool { return n.owners[p] != nil && n.owners[p] != m })
+func (g *consumerGroup) awaitsUnreleased(m *consumerMember) bool {
+	return slices.ContainsFunc(m.target, func(p partitionID) bool { return g.owners[p] != nil && g.owners[p] != m })
 }

@@ -26,10 +26,10 @@ func newConsumerReader(value []byte) kbin.Reader {
 	return r
 }
 
-func (n *consumerGroup) encodeEpochs() []byte {
-	dst := kbin.AppendInt32(newConsumerValue(16), n.epoch)
-	dst = kbin.AppendInt32(dst, n.assignmentEpoch)
-	return kbin.AppendInt64(dst, n.stateTimestamp)
+func (g *consumerGroup) encodeEpochs() []byte {
+	dst := kbin.AppendInt32(newConsumerValue(16), g.epoch)
+	dst = kbin.AppendInt32(dst, g.assignmentEpoch)
+	return kbin.AppendInt64(dst, g.stateTimestamp)
 }
 
 func (sub *consumerSubscription) encode() []byte {
@@ -156,42 +156,42 @@ func decodeTopic(name string, value []byte) (*groupTopic, bool) {
 }
 
 // loadConsumer implements groupType.load.
-func (s *State) loadConsumer(g *group) {
-	n := decodeConsumerGroup(g)
-	n.start(s, g)
-	n.needsReassignment = len(n.byID) > 0 && n.epoch == n.assignmentEpoch && !n.targetsAreComplete()
-	if len(n.byID) > 0 && (n.epoch > n.assignmentEpoch || slices.ContainsFunc(n.sortedMembers(), n.isReconciling)) {
-		n.addCause(s, CoordinatorChanged, nil, 0, nil)
-		n.beginRebalance(s)
+func (s *State) loadConsumer(entry *group) {
+	g := decodeConsumerGroup(entry)
+	g.start(s, entry)
+	g.needsReassignment = len(g.byID) > 0 && g.epoch == g.assignmentEpoch && !g.targetsAreComplete()
+	if len(g.byID) > 0 && (g.epoch > g.assignmentEpoch || slices.ContainsFunc(g.sortedMembers(), g.isReconciling)) {
+		g.addCause(s, CoordinatorChanged, nil, 0, nil)
+		g.beginRebalance(s)
 	}
 }
 
 // isReconciling reports whether a member has yet to reach its target. Static members that have left do not count.
-func (n *consumerGroup) isReconciling(m *consumerMember) bool {
-	return m.epoch != StaticLeaveEpoch && !n.isReconciled(m)
+func (g *consumerGroup) isReconciling(m *consumerMember) bool {
+	return m.epoch != StaticLeaveEpoch && !g.isReconciled(m)
 }
 
 // decodeConsumerGroup builds a consumer group from its records.
-func decodeConsumerGroup(g *group) *consumerGroup {
-	n := newConsumerGroup(firstEpoch)
-	if r := newConsumerReader(g.record(keyEpochs)); len(r.Src) >= 16 {
-		n.epoch, n.assignmentEpoch, n.stateTimestamp = r.Int32(), r.Int32(), r.Int64()
+func decodeConsumerGroup(entry *group) *consumerGroup {
+	g := newConsumerGroup(firstEpoch)
+	if r := newConsumerReader(entry.record(keyEpochs)); len(r.Src) >= 16 {
+		g.epoch, g.assignmentEpoch, g.stateTimestamp = r.Int32(), r.Int32(), r.Int64()
 	}
-	values := g.records.perMember
+	values := entry.records.perMember
 	byName := func(a, b memberKey) int { return cmp.Compare(a.member, b.member) }
 	for _, key := range slices.SortedFunc(maps.Keys(values), byName) {
 		switch key.key {
 		case keyTopic:
 			if t, ok := decodeTopic(key.member, values[key]); ok {
-				n.topics.set(t.name, t)
+				g.topics.set(t.name, t)
 			}
 		case keyMember:
 			p, ok := decodeProfile(key.member, values[key])
 			m := &consumerMember{profile: p, target: decodeTarget(values[memberKey{keyTarget, key.member}])}
 			if ok && m.decodeOwned(values[memberKey{keyOwned, key.member}]) {
-				n.add(m)
+				g.add(m)
 			}
 		}
 	}
-	return n
+	return g
 }

@@ -38,21 +38,21 @@ func partitionEntryBytes(list []partitionID, p partitionID) int {
 }
 
 // assignIfDue recomputes the target assignment if the group epoch has advanced (maybeUpdateTargetAssignment).
-func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
-	if n.needsReassignment {
-		n.addCause(s, CoordinatorChanged, nil, 0, nil)
-		n.bumpEpoch(s)
+func (g *consumerGroup) assignIfDue(s *State, immediately bool) {
+	if g.needsReassignment {
+		g.addCause(s, CoordinatorChanged, nil, 0, nil)
+		g.bumpEpoch(s)
 	}
-	if n.epoch == n.assignmentEpoch || !immediately && s.now.Before(n.nextAssignmentAt) {
+	if g.epoch == g.assignmentEpoch || !immediately && s.now.Before(g.nextAssignmentAt) {
 		return
 	}
-	members := n.sortedMembers()
-	topics := slices.SortedFunc(maps.Values(n.topics.byID), func(a, b *groupTopic) int {
+	members := g.sortedMembers()
+	topics := slices.SortedFunc(maps.Values(g.topics.byID), func(a, b *groupTopic) int {
 		return bytes.Compare(a.id[:], b.id[:])
 	})
-	a := n.assignorInput(s, members, topics)
-	n.assignor = n.assignorName(&s.cfg.Consumer)
-	assignors[n.assignor](a)
+	a := g.assignorInput(s, members, topics)
+	g.assignor = g.assignorName(&s.cfg.Consumer)
+	assignors[g.assignor](a)
 
 	targets, size, items := make([][]partitionID, len(members)), make([]int, len(members)), len(members)
 	for i, t := range topics {
@@ -69,7 +69,7 @@ func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 	}
 	for i, m := range members {
 		if size[i] > maxTargetBytes {
-			n.reportUnassigned(s, m, "to get its assignment", Problem{
+			g.reportUnassigned(s, m, "to get its assignment", Problem{
 				fmt.Sprintf("only %d of the member's partitions fit in a record, and the rest are not consumed",
 					len(targets[i])),
 				"start more members, or split the topics into several groups",
@@ -77,12 +77,12 @@ func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 		}
 		if !slices.Equal(m.target, targets[i]) {
 			m.target = slices.Clip(targets[i])
-			s.putMemberRecord(n.group, keyTarget, m.id, encodeTarget(m.target))
+			s.putMemberRecord(g.group, keyTarget, m.id, encodeTarget(m.target))
 		}
 	}
-	n.assignmentEpoch, n.reconciledCount = n.epoch, 0
-	s.putGroupRecord(n.group, keyEpochs, n.encodeEpochs()) // written last, to mark the targets complete
-	n.nextAssignmentAt = s.now.Add(s.assignmentPause(n.group.id, items))
+	g.assignmentEpoch, g.reconciledCount = g.epoch, 0
+	s.putGroupRecord(g.group, keyEpochs, g.encodeEpochs()) // written last, to mark the targets complete
+	g.nextAssignmentAt = s.now.Add(s.assignmentPause(g.group.id, items))
 }
 
 func (s *State) assignmentPause(id string, items int) time.Duration {
@@ -96,7 +96,7 @@ func (s *State) assignmentPause(id string, items int) time.Duration {
 }
 
 // assignorInput returns the subscribers and current target owners of each topic.
-func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topics []*groupTopic) *assignment {
+func (g *consumerGroup) assignorInput(s *State, members []*consumerMember, topics []*groupTopic) *assignment {
 	a := &assignment{racks: make([]string, len(members)), topics: make([]topicAssignment, len(topics))}
 	subscribers := map[*consumerSubscription][]int32{}
 	byName, byHash := map[string][]int32{}, map[uint64][]int32{} // a subscription is identified by its first member
@@ -143,7 +143,7 @@ func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topic
 	}
 	for i, m := range members {
 		for topic, partitions := range byTopic(m.target, partitionID.id) {
-			if t := byID[topic]; t != nil && m.subscription.has(n.topics.byID[topic]) {
+			if t := byID[topic]; t != nil && m.subscription.has(g.topics.byID[topic]) {
 				t.setPrevious(int32(i), partitions)
 			}
 		}
@@ -152,11 +152,11 @@ func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topic
 }
 
 // assignorName returns the assignor that most members prefer, or else the first configured one.
-func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
+func (g *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 	best, maxVotes := cfg.Assignors[0], 0
 	for _, name := range cfg.Assignors {
 		votes := 0
-		for _, m := range n.byID {
+		for _, m := range g.byID {
 			if m.assignor == name {
 				votes++
 			}
@@ -169,24 +169,24 @@ func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 }
 
 // reportUnassigned reports that a limit leaves some of a member's partitions unassigned, although no request fails.
-func (n *consumerGroup) reportUnassigned(s *State, m *consumerMember, asked string, p Problem) {
+func (g *consumerGroup) reportUnassigned(s *State, m *consumerMember, asked string, p Problem) {
 	name := m.name()
 	s.effects.Rejections = append(s.effects.Rejections, Rejection{
-		Group: n.group.id, Client: displayName(name.Client), Host: name.Host,
+		Group: g.group.id, Client: displayName(name.Client), Host: name.Host,
 		Asked: asked, Error: "NONE", Reason: RejectGroupFull, Why: p.Cause, Hint: p.Hint,
 	})
 }
 
 // targetsAreComplete reports whether every partition is in the target of exactly one member, that member subscribes to
 // it, and no target has any other partitions.
-func (n *consumerGroup) targetsAreComplete() bool {
+func (g *consumerGroup) targetsAreComplete() bool {
 	seen, partitions := map[partitionID]bool{}, 0
-	for _, t := range n.topics.byID {
+	for _, t := range g.topics.byID {
 		partitions += int(t.partitions)
 	}
-	for _, m := range n.byID {
+	for _, m := range g.byID {
 		for _, p := range m.target {
-			if t := n.topics.byID[p.topic]; seen[p] || !m.subscription.has(t) || p.index >= t.partitions {
+			if t := g.topics.byID[p.topic]; seen[p] || !m.subscription.has(t) || p.index >= t.partitions {
 				return false
 			}
 			seen[p] = true

@@ -124,8 +124,8 @@ func (gt *groupTopics) set(name string, t *groupTopic) {
 }
 
 // refSubscription adds (1) or drops (-1) a member's reference to a subscription, and returns the shared copy.
-func (n *consumerGroup) refSubscription(sub *consumerSubscription, delta int) *consumerSubscription {
-	shared, known := n.subscriptions[sub.key]
+func (g *consumerGroup) refSubscription(sub *consumerSubscription, delta int) *consumerSubscription {
+	shared, known := g.subscriptions[sub.key]
 	if !known {
 		shared = &consumerSubscription{
 			key:         sub.key,
@@ -133,14 +133,14 @@ func (n *consumerGroup) refSubscription(sub *consumerSubscription, delta int) *c
 			pattern:     sub.pattern,
 			patternHash: sub.patternHash,
 		}
-		n.subscriptions[sub.key] = shared
+		g.subscriptions[sub.key] = shared
 	}
 	if shared.members += delta; shared.members == 0 {
-		delete(n.subscriptions, sub.key)
+		delete(g.subscriptions, sub.key)
 	} else if known {
 		return shared
 	}
-	gt := &n.topics
+	gt := &g.topics
 	for _, name := range shared.names {
 		gt.resubscribed = addCount(gt.nameRefs, name, delta) || gt.resubscribed
 	}
@@ -189,39 +189,39 @@ func (d topicPoll) expire(s *State) {
 
 // refreshTopics applies changes in the upstream topics or in the subscriptions. It bumps the group epoch for them,
 // unless the caller has just done so. As in Kafka, a pattern is not resolved during the request that introduces it.
-func (n *consumerGroup) refreshTopics(s *State, resolve, epochBumped bool) {
-	hadExcess := n.topics.matches.truncated
-	changes := n.topics.changes(s.catalog, resolve)
-	if n.topics.matches.truncated && !hadExcess {
-		n.reportExcessTopics(s)
+func (g *consumerGroup) refreshTopics(s *State, resolve, epochBumped bool) {
+	hadExcess := g.topics.matches.truncated
+	changes := g.topics.changes(s.catalog, resolve)
+	if g.topics.matches.truncated && !hadExcess {
+		g.reportExcessTopics(s)
 	}
-	if !resolve && n.topics.unresolved {
-		n.topics.fastPollUntil = s.now.Add(fastTopicPollWindow)
-		s.timers.arm(&n.topics.pollTimer, s.now, fastTopicPollInterval)
+	if !resolve && g.topics.unresolved {
+		g.topics.fastPollUntil = s.now.Add(fastTopicPollWindow)
+		s.timers.arm(&g.topics.pollTimer, s.now, fastTopicPollInterval)
 	}
 	if len(changes) == 0 {
 		return
 	}
 	if !epochBumped {
-		if n.rebalance != nil || len(n.causes) == 0 { // otherwise a member's new pattern is the cause
-			n.addCause(s, TopicsChanged, nil, 0, nil)
+		if g.rebalance != nil || len(g.causes) == 0 { // otherwise a member's new pattern is the cause
+			g.addCause(s, TopicsChanged, nil, 0, nil)
 		}
-		n.bumpEpoch(s)
+		g.bumpEpoch(s)
 	}
-	n.putTopics(s, changes)
+	g.putTopics(s, changes)
 }
 
 // dropUnusedTopics drops the topics that only departed members subscribed to. The caller has already bumped the epoch.
-func (n *consumerGroup) dropUnusedTopics(s *State) {
-	if n.topics.resubscribed {
-		n.putTopics(s, n.topics.changes(noCatalog{}, false))
+func (g *consumerGroup) dropUnusedTopics(s *State) {
+	if g.topics.resubscribed {
+		g.putTopics(s, g.topics.changes(noCatalog{}, false))
 	}
 }
 
-func (n *consumerGroup) putTopics(s *State, changes map[string]*groupTopic) {
+func (g *consumerGroup) putTopics(s *State, changes map[string]*groupTopic) {
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
-		n.topics.set(name, changes[name])
-		s.putIfChanged(n.group, keyTopic, name, changes[name].encode())
+		g.topics.set(name, changes[name])
+		s.putIfChanged(g.group, keyTopic, name, changes[name].encode())
 	}
 }
 

@@ -73,19 +73,19 @@ type Info struct {
 
 // Info returns the basic state of a group. An inactive State has no members.
 func (s *State) Info(id string) Info {
-	g := s.groups[id]
-	if g == nil || !g.exists() {
+	entry := s.groups[id]
+	if entry == nil || !entry.exists() {
 		return Info{}
 	}
-	info, control := g.machine().info(), s.controls[id]
-	n, isConsumer := g.machine().(*consumerGroup)
+	info, control := entry.machine().info(), s.controls[id]
+	g, isConsumer := entry.machine().(*consumerGroup)
 	return Info{
 		Exists:           true,
 		InUse:            !info.idle,
 		HadMembers:       !info.idle || info.protocolType != "",
 		Paused:           control != nil && len(control.Pauses) > 0,
-		ConsumerProtocol: isConsumer && len(n.byID) > n.classicMembers,
-		MixedProtocols:   isConsumer && len(n.byID) > n.classicMembers && n.classicMembers > 0,
+		ConsumerProtocol: isConsumer && len(g.byID) > g.classicMembers,
+		MixedProtocols:   isConsumer && len(g.byID) > g.classicMembers && g.classicMembers > 0,
 		Controlled:       control.isPending(),
 		Members:          info.members,
 		ChangedAt:        info.stateTimestamp,
@@ -95,8 +95,8 @@ func (s *State) Info(id string) Info {
 // Readers iterates over the members of a KIP-848 group, except those that last reported having no partitions.
 func (s *State) Readers(id string) iter.Seq[MemberName] {
 	return func(yield func(MemberName) bool) {
-		if n, ok := s.groups[id].machine().(*consumerGroup); ok {
-			for _, m := range n.byID {
+		if g, ok := s.groups[id].machine().(*consumerGroup); ok {
+			for _, m := range g.byID {
 				if !m.reportedNone && !yield(m.name()) {
 					return
 				}
@@ -108,8 +108,8 @@ func (s *State) Readers(id string) iter.Seq[MemberName] {
 // GenerationOf returns the generation in which a classic member commits. In a KIP-848 group, that is its own epoch.
 func (s *State) GenerationOf(id, member string) int32 {
 	m := s.groups[id].machine()
-	if n, ok := m.(*consumerGroup); ok && n.byID[member] != nil {
-		return n.byID[member].epoch
+	if g, ok := m.(*consumerGroup); ok && g.byID[member] != nil {
+		return g.byID[member].epoch
 	}
 	return m.info().generation
 }
@@ -328,8 +328,8 @@ func (e Editor) RemoveMembers(id, reason string) {
 	if len(leaving) == 0 {
 		return
 	}
-	if n, ok := m.(*consumerGroup); ok {
-		n.removalEpoch = n.epoch
+	if g, ok := m.(*consumerGroup); ok {
+		g.removalEpoch = g.epoch
 	}
 	m.leave(e.s, leaving)
 }

@@ -174,16 +174,16 @@ func (c *control) keepsPaused(member string) bool {
 func IsCooperative(assignor string) bool { return strings.Contains(assignor, "cooperative") }
 
 // filterTarget returns a KIP-848 member's target without the withheld partitions. c may be nil.
-func (c *control) filterTarget(n *consumerGroup, target []partitionID) []partitionID {
+func (c *control) filterTarget(g *consumerGroup, target []partitionID) []partitionID {
 	if c == nil {
 		return target
 	}
-	return slices.DeleteFunc(slices.Clone(target), func(p partitionID) bool { return c.withholds(n.named(p)) })
+	return slices.DeleteFunc(slices.Clone(target), func(p partitionID) bool { return c.withholds(g.named(p)) })
 }
 
 // named returns a partition by topic name. The name is empty if the topic is gone.
-func (n *consumerGroup) named(p partitionID) Partition {
-	name, _ := n.topicName(p.topic)
+func (g *consumerGroup) named(p partitionID) Partition {
+	name, _ := g.topicName(p.topic)
 	return Partition{name, p.index}
 }
 

@@ -80,15 +80,15 @@ func (s *State) isSameClient(who *identity) bool {
 }
 
 // findPredecessor returns the disconnected member that a new member replaces, or nil.
-func (n *consumerGroup) findPredecessor(s *State, p *profile) (predecessor *consumerMember) {
+func (g *consumerGroup) findPredecessor(s *State, p *profile) (predecessor *consumerMember) {
 	if len(s.closedSessions.newer) == 0 {
 		return nil
 	}
-	for _, m := range n.byID {
+	for _, m := range g.byID {
 		if !s.isSameClient(&m.identity) || m.subscription.key != p.subscription.key {
 			continue
 		}
-		disconnected := s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m))
+		disconnected := s.hasDisconnected(&m.connectionHistory, g.sessionTimeoutOf(s, m))
 		if disconnected && (predecessor == nil || m.id < predecessor.id) {
 			predecessor = m
 		}
