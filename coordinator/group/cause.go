@@ -222,6 +222,11 @@ func (b *machineBase) addCause(
 	return &cause.Members[len(cause.Members)-1]
 }
 
+// addGroupCause records a cause of the next rebalance that involves no particular member.
+func (b *machineBase) addGroupCause(s *State, why RebalanceReason) {
+	b.addCause(s, why, nil, 0, nil)
+}
+
 // addLeaveCause records that a member has left, and whether that is because it exceeded its poll interval.
 func (b *machineBase) addLeaveCause(s *State, who *identity, a *consumerActivity, poll time.Duration, reason *string) {
 	if name := b.addCause(s, Left, who, 0, reason); name != nil && a.exceededPollInterval(s.now, poll, name.Reason) {

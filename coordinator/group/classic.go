@@ -132,6 +132,9 @@ type parkedRequest struct {
 	parkedAt time.Time // when it was parked
 }
 
+// isParked reports whether a request is waiting for its response. The zero value stands for no request.
+func (r *parkedRequest) isParked() bool { return r.call != 0 }
+
 func newClassicGroup() *classicGroup {
 	return &classicGroup{stateTimestamp: -1, byID: map[string]*member{}}
 }
@@ -178,7 +181,7 @@ func (c *classicGroup) indexMember(m *member, n int) {
 	c.size.largestMetadata += n * size.largestMetadata
 	c.size.totalMetadata += n * size.totalMetadata
 	c.indexJoinRequest(m.joinRequestID, m.id, n > 0)
-	if m.join.call != 0 {
+	if m.join.isParked() {
 		c.awaitingJoin += n
 	}
 }
@@ -303,11 +306,11 @@ func (c *classicGroup) electLeader() bool {
 	if c.leader == "" {
 		return false
 	}
-	if l := c.byID[c.leader]; l != nil && l.join.call != 0 {
+	if l := c.byID[c.leader]; l != nil && l.join.isParked() {
 		return true
 	}
 	for _, m := range c.members {
-		if m.join.call != 0 {
+		if m.join.isParked() {
 			c.leader = m.id
 			return true
 		}

@@ -132,13 +132,13 @@ func (c *classicGroup) addMemberDetails(s *State, m *member, d *MemberDescriptio
 	d.Type, d.Epoch = ClassicType, c.generation
 	m.consumerActivity.addTo(d)
 	switch {
-	case c.state == preparingRebalance && m.join.call != 0:
+	case c.state == preparingRebalance && m.join.isParked():
 		d.Activity, d.Since = Waiting, m.join.parkedAt
 	case c.state == preparingRebalance && s.controls[c.group.id].spares(c, m.id):
 		d.Activity = Consuming
 	case c.state == preparingRebalance:
 		d.Activity, d.Since = Awaited, c.rebalance.Began
-	case m.sync.call != 0:
+	case m.sync.isParked():
 		d.Activity, d.Since = Synced, m.sync.parkedAt
 	case c.state == completingRebalance && c.leader == m.id:
 		d.Activity, d.Since = Assigning, c.rebalance.Joined

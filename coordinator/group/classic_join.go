@@ -116,7 +116,7 @@ func (s *State) acceptsMember(c *classicGroup, id string) bool {
 	switch c.state {
 	case preparingRebalance:
 		// Count only the members that have rejoined, so that an oversized group sheds the last ones to join.
-		return m != nil && m.join.call != 0 || c.awaitingJoin < s.cfg.MaxSize
+		return m != nil && m.join.isParked() || c.awaitingJoin < s.cfg.MaxSize
 	case completingRebalance, stable:
 		return m != nil || len(c.members) < s.cfg.MaxSize
 	default:
@@ -324,7 +324,7 @@ func (s *State) rejectOverLimit(j *joinRequest, memberID string, limit *Problem)
 
 // completeParkedJoin responds to the member's parked join, if it has one.
 func (s *State) completeParkedJoin(c *classicGroup, m *member, resp *kmsg.JoinGroupResponse) {
-	if m.join.call == 0 {
+	if !m.join.isParked() {
 		return
 	}
 	resp.Version = m.join.version

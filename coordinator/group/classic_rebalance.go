@@ -77,7 +77,7 @@ func (s *State) maybeCompleteJoin(c *classicGroup) {
 // waitsFor reports whether the current phase of a rebalance is waiting for a member's JoinGroup or SyncGroup.
 func (c *classicGroup) waitsFor(member string) bool {
 	m := c.byID[member]
-	hasNotJoined := c.state == preparingRebalance && m.join.call == 0
+	hasNotJoined := c.state == preparingRebalance && !m.join.isParked()
 	return hasNotJoined || m.awaitsSync
 }
 
@@ -111,7 +111,7 @@ func (p joinPhase) expire(s *State) {
 func (s *State) completeJoin(c *classicGroup) {
 	s.timers.cancel(&c.joinPhase)
 	for _, m := range slices.Clone(c.members) {
-		if m.join.call == 0 && m.instance == nil {
+		if !m.join.isParked() && m.instance == nil {
 			c.addCause(s, NotRejoined, &m.identity, m.rebalanceTimeout, nil)
 			s.removeMember(c, m)
 		}
@@ -196,7 +196,7 @@ func (p syncPhase) expire(s *State) {
 // and its first join has timed out.
 func (m *member) expire(s *State) {
 	c := m.group
-	if !m.isNew && (m.join.call != 0 || m.sync.call != 0) || s.promoteSuccessor(c, m) {
+	if !m.isNew && (m.join.isParked() || m.sync.isParked()) || s.promoteSuccessor(c, m) {
 		return
 	}
 	why, timeout := SessionExpired, m.sessionTimeout

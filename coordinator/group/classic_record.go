@@ -213,7 +213,7 @@ func (s *State) loadClassic(g *group) {
 		s.resetSession(m)
 	}
 	if c.departedSlots != nil || c.state == completingRebalance {
-		c.addCause(s, CoordinatorChanged, nil, 0, nil)
+		c.addGroupCause(s, CoordinatorChanged)
 	}
 	switch {
 	case c.departedSlots != nil:
@@ -224,7 +224,7 @@ func (s *State) loadClassic(g *group) {
 		s.recordJoinPhaseEnd(c)
 	}
 	if len(c.members) > s.cfg.MaxSize && c.state != preparingRebalance {
-		c.addCause(s, GroupFull, nil, 0, nil)
+		c.addGroupCause(s, GroupFull)
 		s.prepareRebalance(c) // group.max.size was lowered
 	}
 }

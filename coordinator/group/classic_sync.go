@@ -115,7 +115,7 @@ func syncResponse(c *classicGroup, m *member, version int16) *kmsg.SyncGroupResp
 
 // completeParkedSync responds to the member's parked sync, and reports whether it had one.
 func (s *State) completeParkedSync(m *member, resp *kmsg.SyncGroupResponse) bool {
-	if m.sync.call == 0 {
+	if !m.sync.isParked() {
 		return false
 	}
 	s.respond(m.sync.call, resp)
@@ -141,9 +141,15 @@ func (s *State) heartbeatGroup(in *Input, req *kmsg.HeartbeatRequest) {
 	}
 	m := s.findAndTouch(req.Group).machine()
 	resp.ErrorCode = m.heartbeat(s, req)
-	if (resp.ErrorCode == 0 || resp.ErrorCode == errRebalance) && s.controls[req.Group].noteHeartbeat(s, req.MemberID) {
-		resp.ErrorCode = m.heartbeat(s, req) // the seek may have started a rebalance
+
+	isCurrentMember := resp.ErrorCode == 0 || resp.ErrorCode == errRebalance
+	if control := s.controls[req.Group]; isCurrentMember && control.awaitsHeartbeat(req.MemberID) {
+		control.noteAwaitedHeartbeat(s, req.MemberID)
+
+		// If the seek has now started a rebalance, the member should learn of it from this response.
+		resp.ErrorCode = m.heartbeat(s, req)
 	}
+
 	s.respond(in.Call, resp)
 	// An error makes the client rejoin or start over, so a deposed coordinator must never send one.
 	s.effects.Replies[len(s.effects.Replies)-1].Recent = resp.ErrorCode == 0

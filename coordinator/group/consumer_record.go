@@ -161,7 +161,7 @@ func (s *State) loadConsumer(entry *group) {
 	g.start(s, entry)
 	g.needsReassignment = len(g.byID) > 0 && g.epoch == g.assignmentEpoch && !g.targetsAreComplete()
 	if len(g.byID) > 0 && (g.epoch > g.assignmentEpoch || slices.ContainsFunc(g.sortedMembers(), g.isReconciling)) {
-		g.addCause(s, CoordinatorChanged, nil, 0, nil)
+		g.addGroupCause(s, CoordinatorChanged)
 		g.beginRebalance(s)
 	}
 }

@@ -40,7 +40,7 @@ func partitionEntryBytes(list []partitionID, p partitionID) int {
 // assignIfDue recomputes the target assignment if the group epoch has advanced (maybeUpdateTargetAssignment).
 func (g *consumerGroup) assignIfDue(s *State, immediately bool) {
 	if g.needsReassignment {
-		g.addCause(s, CoordinatorChanged, nil, 0, nil)
+		g.addGroupCause(s, CoordinatorChanged)
 		g.bumpEpoch(s)
 	}
 	if g.epoch == g.assignmentEpoch || !immediately && s.now.Before(g.nextAssignmentAt) {

@@ -204,7 +204,7 @@ func (g *consumerGroup) refreshTopics(s *State, resolve, epochBumped bool) {
 	}
 	if !epochBumped {
 		if g.rebalance != nil || len(g.causes) == 0 { // otherwise a member's new pattern is the cause
-			g.addCause(s, TopicsChanged, nil, 0, nil)
+			g.addGroupCause(s, TopicsChanged)
 		}
 		g.bumpEpoch(s)
 	}

@@ -1,73 +1,24 @@
 package group
 
 import (
-	"cmp"
-	"encoding/json"
-	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// An operator can pause a running group (pause.go) and change its offsets (seek.go, seek_guard.go). Both work by
-// withholding partitions from the members' assignments. The type control holds the state of both. A group has one only
-// while it has a pause or a recent seek, so other groups pay nothing for this.
+// An operator can pause a running group (pause.go) and change its offsets (seek.go). Both work by withholding
+// partitions from the members' assignments. The type control holds the state of both. A group has one only while it has
+// a pause or a recent seek, so other groups pay nothing for this. That is why many methods accept a nil receiver.
 
 const (
-	// DefaultSeekDeadline is how long a member gets to respond to a seek before it is removed.
-	DefaultSeekDeadline = 15 * time.Second
-
-	outsideCommitWindow = 30 * time.Second   // how long a non-member's commit suggests that assign() is in use
-	maxSeekBytes        = maxRecordBytes / 2 // for a new command; the record grows as its seeks progress
-	maxPauseBytes       = 64 << 10
-	largeSeek           = 64 // partitions
-	busyControlTick     = 250 * time.Millisecond
-	idleControlTick     = 10 * time.Second // bounds the delay that Rearm adds to the end of a pause
+	// busyControlTick is how often a control checks its deadlines while it waits for something.
+	busyControlTick = 250 * time.Millisecond
+	// idleControlTick applies otherwise. It bounds the delay that [State.Rearm] adds to the end of a pause.
+	idleControlTick = 10 * time.Second
 )
-
-// Action is what a Command does.
-type Action string
-
-// The actions.
-const (
-	SeekAction   Action = "seek"
-	PauseAction  Action = "pause"
-	ResumeAction Action = "resume"
-
-	// OverwriteAction is only found in events: local commits have replaced upstream offsets. See [Editor.Overwrite].
-	OverwriteAction Action = "overwrite"
-)
-
-// Target names what a Command applies to. For a pause or resume, an empty Topic means all topics, and the Partition
-// AllPartitions all of a topic's.
-type Target struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Offset    int64  `json:"offset,omitempty"`   // for a seek
-	Metadata  string `json:"metadata,omitempty"` // for a seek
-}
-
-// AllPartitions is the Partition of a Target that covers a topic or the whole group.
-const AllPartitions = -1
-
-func (t *Target) partition() Partition { return Partition{t.Topic, t.Partition} }
-
-// Command is an operator's request to seek, pause or resume.
-type Command struct {
-	ID      string    `json:"id"` // unique; a command that is sent twice is executed once
-	Action  Action    `json:"action"`
-	Targets []Target  `json:"targets"`
-	Until   time.Time `json:"until,omitzero"` // when a pause ends by itself
-	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0. It also lets a pause or resume remove any late member.
-	DeadlineMillis int32 `json:"deadline_ms,omitempty"`
-	// Stalled has the ids of the members that a pause or resume removes if they are late.
-	Stalled []string `json:"stalled,omitempty"`
-}
 
 // Control is the state of a group's pauses and seeks. It is the value of the control record.
 type Control struct {
@@ -85,201 +36,76 @@ type Control struct {
 	Holding []MemberName `json:"holding,omitempty"`
 }
 
-// control is the runtime state of a Control.
+// control is the runtime state of a Control. Whoever changes the Control must call markChanged or markProgress, or a
+// failover loses the change. The other fields are not replicated.
 type control struct {
 	Control
-	group      *group
-	seekOf     map[Partition]*Seek // indexes Seeks
-	changed    bool                // the record must be written at the end of this Step or Tick
-	unsaved    bool                // the record must be written at the next tick
-	timer      timer
-	revocation // seek.go
+	group  *group
+	seekOf map[Partition]*Seek // points into Seeks; see indexSeeks
+	timer  timer
 
-	removalSince time.Time // when the deadline of Removal began; it starts again after a failover
+	writeDue     controlWrite
+	revocation   revocation
+	removalSince time.Time // when the deadline of Removal began
 }
 
-// Run executes a command. With dryRun it only validates it. An error is a *Problem.
-func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
-	s, g := e.s, e.s.findAndLoad(id)
-	c, events := cmp.Or(s.controls[id], &control{group: g}), DecodeEvents(s.Lookup(EventsRecord, id))
-	// Skip a command that was already executed. If its event is the newest, a failover may have lost the records that
-	// followed the event, so execute it again unless its seeks exist. Repeating a pause or resume is harmless.
-	repeated := slices.IndexFunc(events, func(ev Event) bool { return ev.ID == cmd.ID })
-	seeks := slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Command == cmd.ID })
-	if seeks || repeated >= 0 && repeated < len(events)-1 {
-		return nil
-	}
-	if p := s.checkCommand(g, cmd, repeated >= 0); p != nil {
-		return p
-	}
-	next, p := c.after(s, cmd, topics)
-	if p != nil {
-		return p
-	}
-	if dryRun {
-		return nil
-	}
-	c.Control = next
-	c.start(s)
-	if repeated < 0 {
-		s.addEvent(id, events, cmd)
-	}
-	// An earlier attempt may have removed Streams members that are still reading. An empty group does not show whether
-	// it used Streams, so assume that it did.
-	maybeRemoved := repeated >= 0 && g.machine().info().empty
-	if (isStreams(g.machine()) || maybeRemoved) && cmd.Action != ResumeAction {
-		// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
-		e.RemoveMembers(id, fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action))
-		c.AssignAfter = s.now.Add(quirks.StreamsRejoinWait)
-	}
-	if cmd.Action == SeekAction {
-		c.DeadlineMillis, c.Removed = cmd.DeadlineMillis, nil
-		c.startRevocation(s, false)
-	} else {
-		c.Reassign = true
-		c.Removal = cmd.Removal()
-		c.removalSince = s.now
-	}
-	c.markChanged(s)
-	c.advance(s)
-	return nil
-}
+// install replaces the replicated state, and makes c the control of its group if it is not already.
+func (c *control) install(s *State, state Control) {
+	c.Control = state
+	c.indexSeeks()
+	c.timer.handler = c
 
-// after returns the Control with a command added, or why that does not fit.
-func (c *control) after(s *State, cmd *Command, topics Topics) (Control, *Problem) {
-	next := c.Control
-	if cmd.Action == SeekAction {
-		next.Seeks = withSeeks(c.Seeks, s.newSeeks(c.group, cmd, topics))
-		if len(encodeJSON(next.Seeks)) > maxSeekBytes { // make space by forgetting those that have ended
-			next.Seeks = slices.DeleteFunc(next.Seeks, func(seek Seek) bool {
-				return seek.Phase != Withheld && seek.Deferred == 0 && !seek.isGuarded(s.now)
-			})
-		}
-		if len(encodeJSON(next.Seeks)) > maxSeekBytes {
-			return next, &Problem{
-				Cause: "too many partitions would be following a seek at once",
-				Hint:  "seek one topic at a time, and wait a minute after each has been followed",
-			}
-		}
-		return next, nil
-	}
-	next.Pauses = c.Pauses.with(cmd, s.now)
-	next.Streams = len(next.Pauses) > 0 && (c.Streams || isStreams(c.group.machine()))
-	switch {
-	case next.Streams && slices.ContainsFunc(cmd.Targets, func(t Target) bool { return t.Topic != "" }):
-		return next, &Problem{"a Kafka Streams group can only be paused and resumed as a whole", "remove --topic"}
-	case len(encodeJSON(cmd)) > maxPauseBytes, len(encodeJSON(next.Pauses)) > maxPauseBytes:
-		return next, &Problem{"too many single partitions would be paused or resumed", "name whole topics instead"}
-	}
-	return next, nil
-}
-
-// checkCommand returns why a command must be refused, or nil. g may be nil.
-func (s *State) checkCommand(g *group, cmd *Command, repeated bool) *Problem {
-	seeks, info := cmd.Action == SeekAction, g.machine().info()
-	invalid := func(t Target) bool {
-		if seeks {
-			return t.Topic == "" || t.Partition < 0 || t.Offset < 0 || len(t.Topic) > maxTopicNameLength ||
-				utf16Longer(t.Metadata, s.cfg.OffsetMetadataMaxSize)
-		}
-		return t.Partition < AllPartitions || t.Topic == "" && t.Partition != AllPartitions
-	}
-	switch {
-	case !seeks && cmd.Action != PauseAction && cmd.Action != ResumeAction, cmd.ID == "", len(cmd.ID) > maxReasonBytes,
-		len(cmd.Targets) == 0, cmd.DeadlineMillis < 0, slices.ContainsFunc(cmd.Targets, invalid):
-		return &Problem{Cause: "the command is malformed", Hint: "use the CLI of the same version as the sidecars"}
-	case g == nil:
-		return &Problem{Cause: "the sidecars have no such group", Hint: "see 'offset-sidecar groups list'"}
-	case cmd.Action == ResumeAction:
-	case !cmd.Until.IsZero() && !cmd.Until.After(s.now):
-		return &Problem{Cause: "the pause would end in the past", Hint: "set --until to a later time"}
-	case !info.empty && info.protocolType != consumerType:
-		return &Problem{
-			Cause: fmt.Sprintf("its members use the protocol type %q, whose assignments the sidecars cannot read",
-				displayName(info.protocolType)),
-			Hint: "stop its members instead",
-		}
-	case info.empty && !repeated && s.hasOutsideCommit(g):
-		return &Problem{
-			Cause: fmt.Sprintf("a client that is not a member has committed in the last %v; "+
-				"consumers that use assign() follow neither a seek nor a pause", outsideCommitWindow),
-			Hint: "stop those consumers instead, or try again later if it was an admin tool",
-		}
-	}
-	return nil
-}
-
-// hasOutsideCommit reports whether an empty group has a recent commit that neither a member nor a seek has made.
-func (s *State) hasOutsideCommit(g *group) bool {
-	after := max(s.now.Add(-outsideCommitWindow).UnixMilli(), g.machine().info().stateTimestamp)
-	for t, p := range g.allOffsets() {
-		if o, ok := decodeOffset(p.value); ok && !o.imported && o.committedAt > after {
-			seek := s.controls[g.id].seekIn(Partition{t.name(), p.partition})
-			if seek == nil || seek.Phase == Replaced {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-func isStreams(m machine) bool {
-	c, ok := m.(*classicGroup)
-	return ok && c.protocolCounts[quirks.StreamsAssignor] > 0
-}
-
-// start registers the control, and indexes its seeks.
-func (c *control) start(s *State) {
 	if s.controls == nil {
 		s.controls = map[string]*control{}
 	}
-	s.controls[c.group.id], c.timer.handler, c.seekOf = c, c, map[Partition]*Seek{}
-	for i := range c.Seeks {
-		c.seekOf[c.Seeks[i].partition()] = &c.Seeks[i]
-	}
+	s.controls[c.group.id] = c
 }
 
-// loadControls builds the controls from their records. It runs after the groups are loaded.
-func (s *State) loadControls() {
-	for _, id := range slices.Sorted(maps.Keys(s.table(ControlRecord))) {
-		c := &control{group: s.findAndLoad(id), removalSince: s.now}
-		if c.group == nil { // an older version has deleted it
-			s.deleteControl(id)
-			continue
-		}
-		decodeJSON(s.table(ControlRecord)[id], &c.Control)
-		c.start(s)
-		c.dropOldSeeks(s)
-		if c.isRevoking() {
-			c.startRevocation(s, true)
-		}
-		if !c.AssignAfter.IsZero() { // the removed members had no coordinator during the failover
-			c.AssignAfter = s.now.Add(quirks.StreamsRejoinWait)
-		}
-		c.expire(s)
-	}
+// uninstall stops the control, and leaves its group without one.
+func (c *control) uninstall(s *State) {
+	s.timers.cancel(&c.timer)
+	delete(s.controls, c.group.id)
 }
 
-// deleteControl deletes a group's pauses, seeks and events.
-func (s *State) deleteControl(id string) {
-	if c := s.controls[id]; c != nil {
-		s.timers.cancel(&c.timer)
-		delete(s.controls, id)
-	}
-	Editor{s}.Put(ControlRecord, id, nil)
-	Editor{s}.Put(EventsRecord, id, nil)
-}
-
-// seekIn returns the seek in a partition, or nil. c may be nil.
-func (c *control) seekIn(p Partition) *Seek {
-	if c == nil {
-		return nil
-	}
-	return c.seekOf[p]
-}
-
-// withholds reports whether a partition must not be assigned.
+// withholds reports whether a seek or a pause keeps a partition from being assigned.
 func (c *control) withholds(p Partition) bool { return c.revokes(p) || c.Pauses.Has(p) }
+
+// isBusy reports whether the control waits for members. c may be nil.
+func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isRevoking()) }
+
+// isPending reports whether there is a pause, an unwritten seek, a deferred commit, or a wait for removed members.
+// These would be lost if the group expired or were handed over. c may be nil.
+func (c *control) isPending() bool {
+	if c == nil {
+		return false
+	}
+	if len(c.Pauses) > 0 || c.delaysAssignment() {
+		return true
+	}
+	return slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.hasOffsetToStore() })
+}
+
+// isFinished reports whether the control has nothing left to do or to report.
+func (c *control) isFinished() bool {
+	waitsForMembers := c.Reassign || c.Removal != nil || c.delaysAssignment()
+	return len(c.Pauses) == 0 && len(c.Seeks) == 0 && !waitsForMembers
+}
+
+// requestReassignment records that the set of withheld partitions has changed, so that advance starts a rebalance.
+func (c *control) requestReassignment() { c.Reassign = true }
+
+// finishReassignment records that the assignments reflect the partitions that are now withheld.
+func (c *control) finishReassignment(s *State) {
+	if c.Reassign {
+		c.Reassign = false
+		c.markChanged(s)
+	}
+}
+
+// delayAssignment keeps the group from assigning partitions while removed Streams members may still be reading them.
+func (c *control) delayAssignment(now time.Time) { c.AssignAfter = now.Add(quirks.StreamsRejoinWait) }
+
+func (c *control) delaysAssignment() bool { return !c.AssignAfter.IsZero() }
 
 // assignmentDelay returns how much longer a classic group must stay in its join phase, or 0. c may be nil.
 func (c *control) assignmentDelay(s *State) time.Duration {
@@ -289,133 +115,121 @@ func (c *control) assignmentDelay(s *State) time.Duration {
 	return c.AssignAfter.Sub(s.now)
 }
 
-// isBusy reports whether the control waits for members. c may be nil.
-func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isRevoking()) }
-
-// isPending reports whether there is a pause, an unwritten seek, a deferred commit, or a wait for removed
-// members. c may be nil.
-func (c *control) isPending() bool {
-	return c != nil && (len(c.Pauses) > 0 || !c.AssignAfter.IsZero() ||
-		slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Withheld || seek.Deferred != 0 }))
+// endAssignmentDelay forgets a delay that has passed, so that a failover does not start it again.
+func (c *control) endAssignmentDelay(s *State) {
+	if c.delaysAssignment() && c.assignmentDelay(s) == 0 {
+		c.AssignAfter = time.Time{}
+		c.markChanged(s)
+	}
 }
 
-// controlsMayWrite reports whether a request may make a seek or pause progress.
+// controlsMayWrite reports whether a request that otherwise only reads may emit records, because it makes a seek or
+// pause progress. See [State.MayWrite].
 func (s *State) controlsMayWrite(req kmsg.Request) bool {
 	traits := api.TraitsOf(req)
-	return slices.ContainsFunc(api.GroupsOf(req), func(id string) bool {
+	isFromMember := traits.Heartbeat || traits.Waits
+
+	for _, id := range api.GroupsOf(req) {
 		c := s.controls[id]
-		return (traits.Heartbeat || traits.Waits) && c.isBusy() || traits.Fetches && c != nil && len(c.Seeks) > 0
-	})
+		if c == nil {
+			continue
+		}
+
+		mayAdvance := isFromMember && c.isBusy()
+		mayFollowSeek := traits.Fetches && len(c.Seeks) > 0
+		if mayAdvance || mayFollowSeek {
+			return true
+		}
+	}
+	return false
 }
 
-// advanceControl lets the control of a request's group react to what the request has changed.
+// advanceControl lets a group's control react to a heartbeat, join, sync or leave without waiting for its next tick.
 func (s *State) advanceControl(req kmsg.Request) {
+	// A retry that was already executed must emit no records.
+	if s.duplicate {
+		return
+	}
+
 	traits := api.TraitsOf(req)
-	byMember := traits.Heartbeat || traits.Waits || req.Key() == int16(kmsg.LeaveGroup)
-	if id, _ := api.SingleGroup(req); byMember && !s.duplicate && s.controls[id].isBusy() {
+	isFromMember := traits.Heartbeat || traits.Waits || req.Key() == int16(kmsg.LeaveGroup)
+	id, _ := api.SingleGroup(req)
+	if isFromMember && s.controls[id].isBusy() {
 		s.controls[id].advance(s)
 	}
 }
 
 // advance writes the offsets of revoked partitions, and starts a rebalance if one is needed.
 func (c *control) advance(s *State) {
-	switch m := c.group.machine().(type) {
+	switch g := c.group.machine().(type) {
 	case *classicGroup:
-		c.advanceClassic(s, m)
+		c.advanceClassic(s, g)
 	case *consumerGroup:
-		c.writeRevoked(s, m)
-		if c.Reassign && len(m.byID) > 0 {
-			m.addCause(s, SeekOrPause, nil, 0, nil)
-			m.bumpEpoch(s)
+		c.advanceConsumer(s, g)
+	}
+}
+
+// advanceClassic implements advance for a classic group. It leaves a running rebalance alone, because that calls
+// endJoinPhase and filterAssignments by itself.
+func (c *control) advanceClassic(s *State, g *classicGroup) {
+	switch g.state {
+	case empty:
+		c.writeAllSeeks(s)
+		c.finishReassignment(s)
+
+	case stable:
+		// Another round helps a seek only once every member has received its assignment from the last one.
+		needsAnotherRound := c.isRevoking() && !g.awaitsSync()
+		if c.Reassign || needsAnotherRound {
+			g.addGroupCause(s, SeekOrPause)
+			s.prepareRebalance(g)
 		}
-		c.reassigned(s)
 	}
 }
 
-// reassigned clears Reassign, once the assignments reflect the partitions that are now withheld.
-func (c *control) reassigned(s *State) {
-	if c.Reassign {
-		c.Reassign = false
-		c.markChanged(s)
+// advanceConsumer implements advance for a KIP-848 group. A new epoch is all that it takes to reassign partitions,
+// because every member then reconciles with its filtered target.
+func (c *control) advanceConsumer(s *State, g *consumerGroup) {
+	c.writeRevokedSeeks(s, g)
+
+	if c.Reassign && len(g.byID) > 0 {
+		g.addGroupCause(s, SeekOrPause)
+		g.bumpEpoch(s)
 	}
+	c.finishReassignment(s)
 }
 
-// expire handles the control's timer: it ends pauses and guards, removes late members and drops old seeks.
+// expire is the control's tick. It does everything that depends on time rather than on a request.
 func (c *control) expire(s *State) {
-	if pauses, ended := c.Pauses.expire(s.now); ended {
-		c.Pauses, c.Reassign = pauses, true
+	c.endPauses(s)
+	c.endAssignmentDelay(s)
+	if c.writeDue == writeAtNextTick {
 		c.markChanged(s)
 	}
-	if !c.AssignAfter.IsZero() && c.assignmentDelay(s) == 0 {
-		c.AssignAfter = time.Time{}
-		c.markChanged(s)
-	}
-	if c.unsaved {
-		c.markChanged(s)
-	}
-	c.removeLateMembers(s)
-	c.applyRemoval(s)
-	c.endGuards(s)
+
+	c.removeLateForSeek(s)
+	c.removeLateForPause(s)
+	c.storeDeferredCommits(s)
 	c.dropOldSeeks(s)
+
 	c.advance(s)
-	c.arm(s)
+	c.scheduleTick(s)
 }
 
-func (c *control) arm(s *State) {
+// scheduleTick arms the timer for the next regular tick, or for the end of a pause if that comes first.
+func (c *control) scheduleTick(s *State) {
 	wait := idleControlTick
-	if c.isBusy() || c.Removal != nil || c.unsaved || !c.AssignAfter.IsZero() {
+	waitsForMembers := c.isBusy() || c.Removal != nil || c.delaysAssignment()
+	if waitsForMembers || c.writeDue == writeAtNextTick {
 		wait = busyControlTick
 	}
-	for _, p := range c.Pauses {
-		if !p.Until.IsZero() {
-			wait = min(wait, p.Until.Sub(s.now))
+
+	for _, pause := range c.Pauses {
+		if !pause.Until.IsZero() {
+			wait = min(wait, pause.Until.Sub(s.now))
 		}
 	}
 	s.timers.arm(&c.timer, s.now, wait)
-}
-
-// markChanged schedules the control record for the end of the Step or Tick, after the change's other records. If a
-// failover loses the end of that batch, the next active sidecar then repeats a step rather than skipping it.
-func (c *control) markChanged(s *State) {
-	if !c.changed {
-		c.changed, s.changedControls = true, append(s.changedControls, c)
-	}
-}
-
-func (c *control) isLarge() bool { return len(c.Seeks) > largeSeek }
-
-// markProgress is markChanged for a member's fetch or commit. A large record is written only once per tick. If a
-// failover loses such a change, the guard drops more commits than it must, or the seek is reported as ignored.
-func (c *control) markProgress(s *State) {
-	if !c.isLarge() {
-		c.markChanged(s)
-	} else if !c.unsaved {
-		c.unsaved = true
-		c.arm(s)
-	}
-}
-
-// isFinished reports whether the control has nothing left to do or to report.
-func (c *control) isFinished() bool {
-	waitsForMembers := c.Reassign || c.Removal != nil || !c.AssignAfter.IsZero()
-	return len(c.Pauses) == 0 && len(c.Seeks) == 0 && !waitsForMembers
-}
-
-// flushControls writes the records of the controls that have changed, and drops those that have nothing left to do.
-func (s *State) flushControls() {
-	for _, c := range s.changedControls {
-		switch c.changed, c.unsaved = false, false; {
-		case s.controls[c.group.id] != c: // its group was deleted
-		case c.isFinished():
-			s.timers.cancel(&c.timer)
-			delete(s.controls, c.group.id)
-			Editor{s}.Put(ControlRecord, c.group.id, nil)
-		default:
-			Editor{s}.Put(ControlRecord, c.group.id, encodeJSON(c.Control))
-			c.arm(s)
-		}
-	}
-	s.changedControls = nil
 }
 
 // describe returns a snapshot for a Description. c may be nil.
@@ -423,31 +237,15 @@ func (c *control) describe() *Control {
 	if c == nil {
 		return nil
 	}
-	d := c.Control
-	d.Seeks = slices.Clone(c.Seeks) // the other lists are only ever replaced or appended to
+
+	// Only the seeks are changed in place. The other lists are replaced or appended to, so they can be shared.
+	snapshot := c.Control
+	snapshot.Seeks = slices.Clone(c.Seeks)
+
 	for m := range c.group.machine().eachMember() {
-		if _, holds := c.holders[m.id]; holds || c.mayOwn(m.id, c.withholds) || c.keepsPaused(m.id) {
-			d.Holding = append(d.Holding, m.name())
+		if c.revocation.isHolder(m.id) || c.ownsAny(m.id, c.withholds) || c.keepsPaused(m.id) {
+			snapshot.Holding = append(snapshot.Holding, m.name())
 		}
 	}
-	return &d
-}
-
-func (c *control) deadline() time.Duration {
-	return cmp.Or(duration(c.DeadlineMillis), DefaultSeekDeadline)
-}
-
-// controlVersion starts the values of the control and events records. JSON follows it.
-const controlVersion int16 = 1
-
-func encodeJSON(v any) []byte {
-	text, _ := json.Marshal(v) // it fails only for a year beyond 9999, which Unmarshal has rejected
-	return append([]byte{0, byte(controlVersion)}, text...)
-}
-
-// decodeJSON leaves v empty if the value is from a newer version.
-func decodeJSON(value []byte, v any) {
-	if r := (kbin.Reader{Src: value}); r.Int16() == controlVersion {
-		_ = json.Unmarshal(r.Src, v)
-	}
+	return &snapshot
 }

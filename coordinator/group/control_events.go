@@ -42,6 +42,8 @@ type Move struct {
 	Written   int64  `json:"written_ms"` // Unix milliseconds
 }
 
+func (m *Move) partition() Partition { return Partition{m.Topic, m.Partition} }
+
 // NewMove returns the move from an upstream offset to another offset.
 func NewMove(from Offset, to int64, now time.Time) Move {
 	m := Move{Topic: from.Topic, Partition: from.Index, From: from.Offset, To: to, Written: now.UnixMilli()}
@@ -54,30 +56,48 @@ func NewMove(from Offset, to int64, now time.Time) Move {
 // Overwrite records that local commits replace upstream offsets, as many as fit into a record. It reports false if the
 // group's last event has recently recorded the same.
 func (e Editor) Overwrite(id string, moves []Move) bool {
-	for size := len(encodeJSON(moves)); size > maxOverwriteBytes; size = len(encodeJSON(moves)) {
+	s := e.s
+	for len(encodeJSON(moves)) > maxOverwriteBytes {
 		moves = moves[:len(moves)*9/10]
 	}
-	s, events := e.s, DecodeEvents(e.s.Lookup(EventsRecord, id))
-	if n := len(events); n > 0 && events[n-1].hasOverwritten(moves) && s.now.Sub(events[n-1].At) < OverwriteShownFor {
-		return false
+
+	events := DecodeEvents(s.Lookup(EventsRecord, id))
+	if len(events) > 0 {
+		last := &events[len(events)-1]
+		isStillShown := s.now.Sub(last.At) < OverwriteShownFor
+		if isStillShown && last.hasOverwritten(moves) {
+			return false
+		}
 	}
-	at := s.now.Truncate(time.Millisecond)
-	s.putEvents(id, append(events, Event{
-		ID: fmt.Sprint(OverwriteAction, "-", at.UnixMilli()), Action: OverwriteAction, At: at, Moves: moves,
-	}))
+
+	event := Event{
+		ID:     fmt.Sprint(OverwriteAction, "-", s.now.UnixMilli()),
+		Action: OverwriteAction,
+		At:     s.now.Truncate(time.Millisecond),
+		Moves:  moves,
+	}
+	s.putEvents(id, append(events, event))
 	return true
 }
 
 // hasOverwritten reports whether e is an overwrite of all the offsets that the moves start from.
 func (e *Event) hasOverwritten(moves []Move) bool {
-	from := make(map[Partition]int64, len(e.Moves))
-	for _, m := range e.Moves {
-		from[Partition{m.Topic, m.Partition}] = m.From
+	if e.Action != OverwriteAction {
+		return false
 	}
-	return e.Action == OverwriteAction && !slices.ContainsFunc(moves, func(m Move) bool {
-		offset, ok := from[Partition{m.Topic, m.Partition}]
-		return !ok || offset != m.From
-	})
+
+	overwritten := make(map[Partition]int64, len(e.Moves))
+	for _, move := range e.Moves {
+		overwritten[move.partition()] = move.From
+	}
+
+	for _, move := range moves {
+		offset, found := overwritten[move.partition()]
+		if !found || offset != move.From {
+			return false
+		}
+	}
+	return true
 }
 
 // DecodeEvents returns the events in the value of an EventsRecord, oldest first.
@@ -86,6 +106,13 @@ func DecodeEvents(value []byte) (events []Event) {
 	return events
 }
 
+// indexOfEvent returns the position of a command's event, or -1.
+func indexOfEvent(events []Event, commandID string) int {
+	return slices.IndexFunc(events, func(e Event) bool { return e.ID == commandID })
+}
+
+// addEvent stores a group's events with one more for a command. That of a seek has no targets: addMoves lists its
+// partitions as they are written.
 func (s *State) addEvent(id string, events []Event, cmd *Command) {
 	e := Event{ID: cmd.ID, Action: cmd.Action, At: s.now.Truncate(time.Millisecond), Until: cmd.Until}
 	if cmd.Action != SeekAction {
@@ -98,31 +125,55 @@ func (s *State) addEvent(id string, events []Event, cmd *Command) {
 func (s *State) addMoves(id string, seeks []*Seek) {
 	events := DecodeEvents(s.Lookup(EventsRecord, id))
 	for _, seek := range seeks {
-		i := slices.IndexFunc(events, func(e Event) bool { return e.ID == seek.Command })
-		listed := func(m Move) bool { return m.Topic == seek.Topic && m.Partition == seek.Partition }
-		if i >= 0 && !slices.ContainsFunc(events[i].Moves, listed) {
-			move := Move{seek.Topic, seek.TopicID, seek.Partition, seek.From, seek.Offset, s.now.UnixMilli()}
-			events[i].Moves = append(events[i].Moves, move)
+		position := indexOfEvent(events, seek.Command)
+		if position < 0 {
+			continue
 		}
+		event := &events[position]
+
+		// A failover can make a seek write twice. The first move has the offset that was really replaced.
+		if slices.ContainsFunc(event.Moves, func(m Move) bool { return m.partition() == seek.partition() }) {
+			continue
+		}
+		event.Moves = append(event.Moves, Move{
+			Topic:     seek.Topic,
+			TopicID:   seek.TopicID,
+			Partition: seek.Partition,
+			From:      seek.From,
+			To:        seek.Offset,
+			Written:   s.now.UnixMilli(),
+		})
 	}
 	s.putEvents(id, events)
 }
 
 // putEvents stores the events without the oldest ones beyond the limits.
 func (s *State) putEvents(id string, events []Event) {
-	var lastSeek string
-	for _, e := range events {
-		if len(e.Moves) > 0 {
-			lastSeek = e.ID
+	Editor{s}.Put(EventsRecord, id, encodeJSON(trimEvents(events, s.now)))
+}
+
+// trimEvents drops the oldest events while they are too old, too many or too large. It always keeps the newest. The
+// last one that has moved offsets is dropped only for its age, so that it can still be undone after many pauses.
+func trimEvents(events []Event, now time.Time) []Event {
+	var lastWithMoves string
+	for _, event := range events {
+		if len(event.Moves) > 0 {
+			lastWithMoves = event.ID
 		}
 	}
+
 	for i := 0; i < len(events)-1; {
-		tooMany := len(events) > maxEvents || len(encodeJSON(events)) > maxEventsBytes
-		if s.now.Sub(events[i].At) > keepEventsFor || tooMany && events[i].ID != lastSeek {
+		isTooOld := now.Sub(events[i].At) > keepEventsFor
+		allFit := len(events) <= maxEvents && len(encodeJSON(events)) <= maxEventsBytes
+
+		switch {
+		case !isTooOld && allFit:
+			return events
+		case !isTooOld && events[i].ID == lastWithMoves:
+			i++
+		default:
 			events = slices.Delete(events, i, i+1)
-		} else if i++; !tooMany {
-			break
 		}
 	}
-	Editor{s}.Put(EventsRecord, id, encodeJSON(events))
+	return events
 }

@@ -15,7 +15,7 @@ type Departure struct {
 
 // noteDeparture remembers a member that is leaving, unless an operator's command has removed it.
 func (b *machineBase) noteDeparture(s *State, member string, assignment []byte, reason *string) {
-	operatorReasons := []string{lateReason, LateForPauseReason, MigrationReason}
+	operatorReasons := []string{lateForSeekReason, LateForPauseReason, MigrationReason}
 	isRemoved := reason != nil && slices.Contains(operatorReasons, *reason)
 	if isRemoved || len(assignment) == 0 || len(b.departures) == maxDepartures {
 		return

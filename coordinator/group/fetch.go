@@ -124,7 +124,7 @@ func (s *State) fetchGroup(
 		if budget -= topicSize(&topics[i]); budget < 0 {
 			return nil, errServer
 		}
-		s.controls[req.Group].fetched(s, req, found.name, t.Partitions)
+		s.controls[req.Group].noteFetch(s, req, found.name, t.Partitions)
 	}
 	*f.budget = budget
 	return topics, 0

@@ -170,7 +170,7 @@ func (s *State) commitValid(
 			case p.Metadata != nil && utf16Longer(*p.Metadata, s.cfg.OffsetMetadataMaxSize):
 				rp.ErrorCode = errMetadataTooLarge
 				continue
-			case s.duplicate, control != nil && !control.admitsCommit(s, req.MemberID, topics[i].name, p):
+			case s.duplicate, control != nil && !control.admitCommit(s, req.MemberID, topics[i].name, p):
 				continue
 			}
 			c := committedOffset{offset: p.Offset, leaderEpoch: -1, committedAt: now, expiresAt: expires}

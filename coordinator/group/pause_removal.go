@@ -40,8 +40,15 @@ func (r *Removal) Deadline() time.Duration {
 	return cmp.Or(duration(r.DeadlineMillis), DefaultSeekDeadline)
 }
 
-// applyRemoval removes the members that are late for a pause or resume, and ends the Removal once it is not needed.
-func (c *control) applyRemoval(s *State) {
+// startRemoval replaces the Removal, and starts its deadline. removal may be nil.
+func (c *control) startRemoval(removal *Removal, now time.Time) {
+	c.Removal = removal
+	c.removalSince = now
+}
+
+// removeLateForPause removes the members that are late for a pause or resume. It ends the Removal once the command has
+// been followed, so that it does not apply to later rebalances.
+func (c *control) removeLateForPause(s *State) {
 	if c.Removal == nil {
 		return
 	}
@@ -66,7 +73,7 @@ func (c *control) spares(g *classicGroup, member string) bool {
 		return false
 	}
 	hasDeadline := c.Removal.Covers(member) || c.isRevoking()
-	if hasDeadline || c.mayOwn(member, c.Pauses.Has) {
+	if hasDeadline || c.ownsAny(member, c.Pauses.Has) {
 		return false
 	}
 
@@ -80,7 +87,7 @@ func (c *control) pausesAreFollowed() bool {
 	if c.Reassign {
 		return false
 	}
-	if g, classic := c.group.machine().(*classicGroup); classic {
+	if g, isClassic := c.group.machine().(*classicGroup); isClassic {
 		isRebalancing := g.state == preparingRebalance || g.state == completingRebalance
 		if isRebalancing || g.awaitsSync() {
 			return false
@@ -88,7 +95,7 @@ func (c *control) pausesAreFollowed() bool {
 	}
 
 	for m := range c.group.machine().eachMember() {
-		if c.mayOwn(m.id, c.Pauses.Has) || c.keepsPaused(m.id) {
+		if c.ownsAny(m.id, c.Pauses.Has) || c.keepsPaused(m.id) {
 			return false
 		}
 	}
@@ -98,9 +105,9 @@ func (c *control) pausesAreFollowed() bool {
 // isLateForPause reports whether a pause or resume is waiting for a member. As with a seek, each phase of a classic
 // rebalance gets the whole deadline.
 func (c *control) isLateForPause(s *State, member string) bool {
-	g, classic := c.group.machine().(*classicGroup)
-	if !classic {
-		return c.mayOwn(member, c.Pauses.Has)
+	g, isClassic := c.group.machine().(*classicGroup)
+	if !isClassic {
+		return c.ownsAny(member, c.Pauses.Has)
 	}
 	if g.timeInState(s) < c.Removal.Deadline() {
 		return false

@@ -22,30 +22,39 @@ const (
 	maxStaleCommits = 2
 )
 
-// guard is the part of a Seek that is not replicated. Losing it in a failover only makes the guard more cautious.
-type guard struct {
-	droppingSince    time.Time // when the owner first committed without having fetched the offset
-	commits          int       // how many different offsets it has committed since the fetch
-	last             int64     // the last of them
-	deferredMetadata string
+// readerTrust is the evidence that a seek's reader commits its real position, and not that of a leftover batch. Once
+// earned, trust lasts until the seek has another reader.
+type readerTrust struct {
+	isEarned        bool
+	doubtfulCommits int32 // not counting repeats
+	lastOffset      int64 // of the last doubtful commit
 }
 
-func (seek *Seek) isGuarded(now time.Time) bool {
-	followed := seek.Phase == Fetched || seek.Phase == Committed
-	return seek.Phase == Written || followed && now.Sub(time.UnixMilli(seek.Since)) < guardFor
+// noteFreshCommit records a commit that cannot be stale.
+func (t *readerTrust) noteFreshCommit() { t.isEarned = true }
+
+// noteDoubtfulCommit records a commit that may be stale. A repeat of the last one shows no progress, and does not
+// count.
+func (t *readerTrust) noteDoubtfulCommit(offset int64) {
+	isRepeat := t.doubtfulCommits > 0 && offset == t.lastOffset
+	if isRepeat {
+		return
+	}
+
+	t.doubtfulCommits++
+	t.lastOffset = offset
+	if t.doubtfulCommits > maxStaleCommits {
+		t.isEarned = true
+	}
 }
 
-func (seek *Seek) isReader(member string) bool {
-	return seek.Phase != Written && seek.Reader == crc([]byte(member))
-}
-
-// fetched advances the seeks in partitions whose owner has sent the current request. A classic member does not identify
-// itself in a fetch, so it is recognized by its sidecar, host and client id. Other clients, such as lag monitors,
-// change nothing. c may be nil.
-func (c *control) fetched(s *State, req *kmsg.OffsetFetchRequestGroup, topic string, partitions []int32) {
+// noteFetch advances the guarded seeks in the partitions whose owner has sent the current OffsetFetch. Other clients,
+// such as lag monitors, change nothing. c may be nil.
+func (c *control) noteFetch(s *State, req *kmsg.OffsetFetchRequestGroup, topic string, partitions []int32) {
 	if c == nil {
 		return
 	}
+
 	var senders []string
 	for _, index := range partitions {
 		p := Partition{topic, index}
@@ -53,137 +62,128 @@ func (c *control) fetched(s *State, req *kmsg.OffsetFetchRequestGroup, topic str
 		if seek == nil || !seek.isGuarded(s.now) {
 			continue
 		}
+
+		// Finding the senders visits every member, so it is done at most once.
 		if senders == nil {
 			senders = c.possibleSenders(s, stringOrEmpty(req.MemberID))
 		}
-		i := slices.IndexFunc(senders, func(id string) bool { return c.owns(id, p) })
-		if i < 0 || seek.isReader(senders[i]) {
+		ownerIndex := slices.IndexFunc(senders, func(id string) bool { return c.owns(id, p) })
+		if ownerIndex < 0 {
 			continue
 		}
-		if seek.Phase == Written {
-			seek.Phase, seek.Since = Fetched, s.now.UnixMilli()
+
+		// A reader that fetches again keeps its trust and its deferred commit.
+		if owner := senders[ownerIndex]; !seek.isReader(owner) {
+			seek.setReader(owner, s.now)
+			c.markProgress(s)
 		}
-		seek.Reader, seek.commits = crc([]byte(senders[i])), 0
-		seek.Deferred = 0 // it starts from the stored offset, and has yet to read that far
-		c.markProgress(s)
 	}
 }
 
-// possibleSenders returns the members that may have sent the current request.
-func (c *control) possibleSenders(s *State, member string) []string {
-	ids, client := []string{member}, &s.in.Client
-	add := func(who *identity, seen *connectionHistory) {
-		expected := seen.sender
-		if len(seen.connections) == 0 { // it has not been heard from since the failover
-			expected = sender{who.clientID, who.clientHost, client.Via}
-		}
-		if member == "" && expected == senderOf(client) {
-			ids = append(ids, who.id)
-		}
-	}
-	switch g := c.group.machine().(type) {
-	case *classicGroup:
-		for _, m := range g.members {
-			add(&m.identity, &m.connectionHistory)
-		}
-	case *consumerGroup:
-		for _, m := range g.byID {
-			add(&m.identity, &m.connectionHistory)
-		}
-	}
-	return ids
-}
+// commitKind is what a commit means for the seek in its partition.
+type commitKind uint8
 
-func (c *control) owns(member string, p Partition) bool {
-	return c.mayOwn(member, func(owned Partition) bool { return owned == p })
-}
+const (
+	neutralCommit     commitKind = iota // is stored, and says nothing about the seek
+	staleCommit                         // is dropped
+	outsideCommit                       // is stored, and replaces the seek
+	commitBeforeFetch                   // see Seek.admitBeforeFetch
+	commitAfterFetch                    // see Seek.admitAfterFetch
+)
 
-func (c *control) isAssigned(p Partition) bool {
-	for m := range c.group.machine().eachMember() {
-		if c.owns(m.id, p) {
-			return true
-		}
-	}
-	return false
-}
-
-// admitsCommit reports whether a valid commit may be stored, and advances the partition's seek.
-func (c *control) admitsCommit(s *State, member, topic string, p *kmsg.OffsetCommitRequestTopicPartition) bool {
-	seek := c.seekOf[Partition{topic, p.Partition}]
+// admitCommit advances the seek in the partition of a valid commit, and reports whether to store the commit. The client
+// gets a success either way.
+func (c *control) admitCommit(s *State, member, topic string, commit *kmsg.OffsetCommitRequestTopicPartition) bool {
+	seek := c.seekOf[Partition{topic, commit.Partition}]
 	if seek == nil {
 		return true
 	}
-	phase, deferred := seek.Phase, seek.Deferred
-	admitted := c.judgeCommit(s, seek, member, p)
-	if admitted {
-		seek.Deferred = 0
+	phaseBefore := seek.Phase
+	deferredBefore := seek.Deferred
+
+	var isAdmitted bool
+	switch c.classifyCommit(s, seek, member, commit.Offset) {
+	case neutralCommit:
+		isAdmitted = true
+	case staleCommit:
+		isAdmitted = false
+	case outsideCommit:
+		seek.becomeReplaced()
+		isAdmitted = true
+	case commitBeforeFetch:
+		isAdmitted = seek.admitBeforeFetch(s.now, c.seekDeadline())
+	case commitAfterFetch:
+		isAdmitted = seek.admitAfterFetch(s.now, commit.Offset, stringOrEmpty(commit.Metadata))
 	}
-	if seek.Phase != phase || seek.Deferred != deferred {
+
+	// A deferred commit is older than this one, and must not overwrite it later.
+	if isAdmitted {
+		seek.dropDeferred()
+	}
+	if seek.Phase != phaseBefore || seek.Deferred != deferredBefore {
 		c.markProgress(s)
 	}
-	return admitted
+	return isAdmitted
 }
 
-func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.OffsetCommitRequestTopicPartition) bool {
-	guarded, recent := seek.isGuarded(s.now), s.now.Sub(time.UnixMilli(seek.Since)) < guardFor
-	wasRemoved := func(m MemberName) bool { return m.Client == displayName(s.in.Client.ID) }
+// classifyCommit returns what the current request's commit of an offset means for a seek. It changes nothing.
+func (c *control) classifyCommit(s *State, seek *Seek, member string, offset int64) commitKind {
+	// There is nothing to protect before the offset is written, or after the seek has failed.
+	if seek.Phase == Withheld || seek.Phase == Ignored || seek.Phase == Replaced {
+		return neutralCommit
+	}
+
+	isRecent := seek.age(s.now) < guardFor
+	if c.group.machine().info().empty {
+		// A removed aiokafka consumer commits without a generation, which an empty group accepts.
+		if isRecent && c.wasRemoved(s.in.Client.ID) {
+			return staleCommit
+		}
+		return outsideCommit
+	}
+
 	switch {
-	case seek.Phase == Withheld, seek.Phase == Ignored, seek.Phase == Replaced:
-		return true
-	case recent && c.group.machine().info().empty && slices.ContainsFunc(c.Removed, wasRemoved):
-		return false // a removed aiokafka consumer commits without a generation, which an empty group accepts
-	case c.group.machine().info().empty:
-		seek.Phase = Replaced
-		return true
 	case seek.Phase == Written && c.owns(member, seek.partition()):
-		if seek.droppingSince.IsZero() {
-			seek.droppingSince = s.now
-		}
-		if s.now.Sub(seek.droppingSince) >= c.deadline() {
-			seek.Phase, seek.Since = Ignored, s.now.UnixMilli()
-		}
-		return seek.Phase == Ignored
-	case seek.Phase == Written && !recent && !c.Pauses.Has(seek.partition()) && !c.isAssigned(seek.partition()) &&
-		c.group.machine().info().state == stable.String(): // during a rebalance, it may be about to get an owner
-		seek.Phase = Replaced // by a member that does not subscribe to the topic
-		return true
-	case guarded && !seek.isReader(member):
-		return false // kafka-go even commits for partitions that it no longer has
-	case p.Offset == seek.Offset: // aiokafka commits this in the background, even while the application hangs
-		return true
+		return commitBeforeFetch
+	case seek.Phase == Written && !isRecent && c.staysUnassigned(seek.partition()):
+		// No owner will ever fetch the offset, so the guard would drop these commits forever.
+		return outsideCommit
+	case seek.isGuarded(s.now) && !seek.isReader(member):
+		// kafka-go even commits for partitions that it no longer has.
+		return staleCommit
+	case offset == seek.Offset:
+		// This proves nothing: aiokafka commits it in the background, even while the application hangs.
+		return neutralCommit
+	default:
+		return commitAfterFetch
 	}
-	behind, caughtUp := p.Offset < seek.Offset, seek.Offset < seek.From && p.Offset >= seek.From
-	if !behind {
-		seek.Phase = Committed
-	}
-	if !behind && !caughtUp {
-		seek.commits = maxStaleCommits + 1
-	} else if seek.commits == 0 || p.Offset != seek.last {
-		seek.commits, seek.last = seek.commits+1, p.Offset
-	}
-	if !guarded || seek.commits > maxStaleCommits {
-		if seek.Phase == Fetched {
-			seek.Phase = Ignored
-		}
-		return true
-	}
-	if caughtUp {
-		seek.Deferred, seek.deferredMetadata = p.Offset, stringOrEmpty(p.Metadata)
-	}
-	return false
 }
 
-// endGuards stores the deferred commits whose guard has ended, unless the offset was deleted or imported meanwhile.
-func (c *control) endGuards(s *State) {
+// staysUnassigned reports whether a partition has no owner and is not going to get one, as when no member subscribes to
+// its topic. It may still get one if it is paused, or if the group is rebalancing.
+func (c *control) staysUnassigned(p Partition) bool {
+	if c.Pauses.Has(p) || c.hasOwner(p) {
+		return false
+	}
+	return c.group.machine().info().state == stable.String()
+}
+
+// storeDeferredCommits stores the deferred commits whose guard has ended.
+func (c *control) storeDeferredCommits(s *State) {
 	for i := range c.Seeks {
 		seek := &c.Seeks[i]
-		if seek.Deferred == 0 || seek.Phase == Withheld || seek.isGuarded(s.now) {
+
+		// A Withheld seek has inherited its deferred commit from the previous one, and is about to replace it.
+		if !seek.hasDeferred() || seek.Phase == Withheld || seek.isGuarded(s.now) {
 			continue
 		}
-		if o, ok := c.stored(s, seek); ok && !o.imported && o.offset < seek.Deferred {
+
+		// The commit is out of date if the offset has since been deleted, imported, or advanced at least as far.
+		stored, exists := c.storedOffset(s, seek)
+		if exists && !stored.imported && stored.offset < seek.Deferred {
 			s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Deferred, seek.deferredMetadata)
 		}
-		seek.Deferred = 0
+		seek.dropDeferred()
 		c.markChanged(s)
 	}
 }

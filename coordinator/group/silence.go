@@ -45,7 +45,7 @@ func (s *State) memberSessions() iter.Seq[memberSession] {
 		for t := range s.timers.all {
 			switch m := t.handler.(type) {
 			case *member:
-				parked := m.join.call != 0 || m.sync.call != 0
+				parked := m.join.isParked() || m.sync.isParked()
 				if !parked && !yield(memberSession{t, m.group.group.id, m.id, len(m.connections) > 0}) {
 					return
 				}

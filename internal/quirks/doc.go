@@ -44,8 +44,8 @@
 //
 //	proxy.awaitUpstream                sarama 1.61, kafkajs 2.2 and franz-go queue group requests behind Metadata
 //	group/resume.go                    kafka-go 0.4.51 forgets its member id when its sidecar restarts
-//	group.judgeCommit                  kafka-go 0.4.51 and aiokafka 0.14 commit for partitions that they have lost
-//	group/seek.go                      kafka-python 3.0 may discard a SyncGroup response
+//	group.classifyCommit               kafka-go 0.4.51 and aiokafka 0.14 commit for partitions that they have lost
+//	group/seek_revocation.go           kafka-python 3.0 may discard a SyncGroup response
 //	group.Assignment                   kafka-python 3.0 lists topics without partitions
 //	lag.evaluate                       faust-streaming 0.15 commits no offsets for its changelogs
 package quirks

@@ -1,0 +1,282 @@
+package group
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// DefaultSeekDeadline is how long a member gets to respond to a seek before it is removed.
+const DefaultSeekDeadline = 15 * time.Second
+
+// outsideCommitWindow is for how long a non-member's commit suggests that consumers use assign().
+const outsideCommitWindow = 30 * time.Second
+
+// Pauses and seeks share one record. A new command may fill only part of it, because it grows as the seeks progress.
+const (
+	maxSeekBytes  = maxRecordBytes / 2
+	maxPauseBytes = 64 << 10
+)
+
+// Action is what a Command does.
+type Action string
+
+// The actions.
+const (
+	SeekAction   Action = "seek"
+	PauseAction  Action = "pause"
+	ResumeAction Action = "resume"
+
+	// OverwriteAction is only found in events: local commits have replaced upstream offsets. See [Editor.Overwrite].
+	OverwriteAction Action = "overwrite"
+)
+
+// Target names what a Command applies to. For a pause or resume, an empty Topic means all topics, and the Partition
+// AllPartitions all of a topic's.
+type Target struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset,omitempty"`   // for a seek
+	Metadata  string `json:"metadata,omitempty"` // for a seek
+}
+
+// AllPartitions is the Partition of a Target that covers a topic or the whole group.
+const AllPartitions = -1
+
+func (t *Target) partition() Partition { return Partition{t.Topic, t.Partition} }
+
+// Command is an operator's request to seek, pause or resume.
+type Command struct {
+	ID      string    `json:"id"` // unique; a command that is sent twice is executed once
+	Action  Action    `json:"action"`
+	Targets []Target  `json:"targets"`
+	Until   time.Time `json:"until,omitzero"` // when a pause ends by itself
+	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0. It also lets a pause or resume remove any late member.
+	DeadlineMillis int32 `json:"deadline_ms,omitempty"`
+	// Stalled has the ids of the members that a pause or resume removes if they are late.
+	Stalled []string `json:"stalled,omitempty"`
+}
+
+// attempt is what a group's records show about earlier copies of a command, which is sent again after a failover.
+type attempt uint8
+
+const (
+	// firstAttempt means that the command has left no trace.
+	firstAttempt attempt = iota
+	// maybeInterrupted means that the command's event is the newest, and that a failover may have lost the records
+	// that followed it. The command is executed again, which is harmless for a pause or resume.
+	maybeInterrupted
+	// alreadyExecuted means that the command's seeks exist, or that a later event has followed it. Executing it again
+	// would move the consumers a second time, or undo the later command.
+	alreadyExecuted
+)
+
+// attemptOf looks for traces of a command in its group's seeks and events.
+func attemptOf(cmd *Command, seeks []Seek, events []Event) attempt {
+	hasSeeks := slices.ContainsFunc(seeks, func(seek Seek) bool { return seek.Command == cmd.ID })
+	position := indexOfEvent(events, cmd.ID)
+
+	switch {
+	case hasSeeks:
+		return alreadyExecuted
+	case position < 0:
+		return firstAttempt
+	case position == len(events)-1:
+		return maybeInterrupted
+	default:
+		return alreadyExecuted
+	}
+}
+
+// Run executes a command. With dryRun it only validates it. An error is a *Problem.
+func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
+	s := e.s
+	g := s.findAndLoad(id)
+	c := cmp.Or(s.controls[id], &control{group: g})
+
+	events := DecodeEvents(s.Lookup(EventsRecord, id))
+	attempt := attemptOf(cmd, c.Seeks, events)
+	if attempt == alreadyExecuted {
+		return nil
+	}
+
+	if problem := s.checkCommand(g, cmd, attempt); problem != nil {
+		return problem
+	}
+	planned, problem := c.plan(s, cmd, topics)
+	if problem != nil {
+		return problem
+	}
+	if dryRun {
+		return nil
+	}
+
+	c.install(s, planned)
+	if attempt == firstAttempt {
+		s.addEvent(id, events, cmd)
+	}
+	c.startCommand(s, cmd, attempt)
+	return nil
+}
+
+// startCommand makes the members follow a command whose seeks or pauses have just been installed.
+func (c *control) startCommand(s *State, cmd *Command, attempt attempt) {
+	// An earlier attempt may have removed Streams members that are still reading. An empty group does not show whether
+	// it used Streams, so assume that it did.
+	mayHaveRemovedMembers := attempt == maybeInterrupted && c.group.machine().info().empty
+	mayBeStreams := isStreams(c.group.machine()) || mayHaveRemovedMembers
+
+	// Streams exits if its partitions differ from the tasks in its user data, whose format is private. Partitions can
+	// therefore be taken from its members only by removing them.
+	if mayBeStreams && cmd.Action != ResumeAction {
+		reason := fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action)
+		Editor{s}.RemoveMembers(c.group.id, reason)
+		c.delayAssignment(s.now)
+	}
+
+	if cmd.Action == SeekAction {
+		c.startSeek(s, cmd)
+	} else {
+		c.requestReassignment()
+		c.startRemoval(cmd.Removal(), s.now)
+	}
+	c.markChanged(s)
+	c.advance(s)
+}
+
+// plan returns a copy of the Control with a command added, or why the command cannot be added.
+func (c *control) plan(s *State, cmd *Command, topics Topics) (Control, *Problem) {
+	if cmd.Action == SeekAction {
+		return c.planSeek(s, cmd, topics)
+	}
+	return c.planPauseOrResume(s, cmd)
+}
+
+func (c *control) planSeek(s *State, cmd *Command, topics Topics) (Control, *Problem) {
+	planned := c.Control
+	planned.Seeks = mergeSeeks(c.Seeks, s.newSeeks(c.group, cmd, topics))
+
+	// If space is short, forget the seeks that are kept only to be reported.
+	if len(encodeJSON(planned.Seeks)) > maxSeekBytes {
+		planned.Seeks = slices.DeleteFunc(planned.Seeks, func(seek Seek) bool {
+			return !seek.hasOffsetToStore() && !seek.isGuarded(s.now)
+		})
+	}
+
+	if len(encodeJSON(planned.Seeks)) > maxSeekBytes {
+		return Control{}, &Problem{
+			Cause: "too many partitions would be following a seek at once",
+			Hint:  "seek one topic at a time, and wait a minute after each has been followed",
+		}
+	}
+	return planned, nil
+}
+
+func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) {
+	planned := c.Control
+	planned.Pauses = c.Pauses.with(cmd, s.now)
+
+	// A paused Streams group has no members to recognize it by, so the record remembers it until the last resume.
+	usesStreams := c.Streams || isStreams(c.group.machine())
+	planned.Streams = usesStreams && len(planned.Pauses) > 0
+
+	namesTopic := slices.ContainsFunc(cmd.Targets, func(t Target) bool { return t.Topic != "" })
+	if planned.Streams && namesTopic {
+		return Control{}, &Problem{
+			Cause: "a Kafka Streams group can only be paused and resumed as a whole",
+			Hint:  "remove --topic",
+		}
+	}
+
+	// The command's own size counts too, because its targets go into the events record.
+	if len(encodeJSON(cmd)) > maxPauseBytes || len(encodeJSON(planned.Pauses)) > maxPauseBytes {
+		return Control{}, &Problem{
+			Cause: "too many single partitions would be paused or resumed",
+			Hint:  "name whole topics instead",
+		}
+	}
+	return planned, nil
+}
+
+// checkCommand returns why a command must be refused, or nil. g may be nil.
+func (s *State) checkCommand(g *group, cmd *Command, attempt attempt) *Problem {
+	info := g.machine().info()
+	switch {
+	case cmd.isMalformed(s.cfg.OffsetMetadataMaxSize):
+		return &Problem{Cause: "the command is malformed", Hint: "use the CLI of the same version as the sidecars"}
+	case g == nil:
+		return &Problem{Cause: "the sidecars have no such group", Hint: "see 'offset-sidecar groups list'"}
+	case cmd.Action == ResumeAction:
+		// The remaining checks are about withholding partitions, which a resume does not do.
+		return nil
+	case !cmd.Until.IsZero() && !cmd.Until.After(s.now):
+		return &Problem{Cause: "the pause would end in the past", Hint: "set --until to a later time"}
+	case !info.empty && info.protocolType != consumerType:
+		return &Problem{
+			Cause: fmt.Sprintf("its members use the protocol type %q, whose assignments the sidecars cannot read",
+				displayName(info.protocolType)),
+			Hint: "stop its members instead",
+		}
+	case info.empty && attempt == firstAttempt && s.hasOutsideCommit(g):
+		// A later attempt is exempt, because it could mistake the offsets that the first one wrote for such a commit.
+		return &Problem{
+			Cause: fmt.Sprintf("a client that is not a member has committed in the last %v; "+
+				"consumers that use assign() follow neither a seek nor a pause", outsideCommitWindow),
+			Hint: "stop those consumers instead, or try again later if it was an admin tool",
+		}
+	}
+	return nil
+}
+
+// isMalformed reports whether the command is invalid for any group.
+func (cmd *Command) isMalformed(maxMetadataSize int) bool {
+	hasValidID := cmd.ID != "" && len(cmd.ID) <= maxReasonBytes
+	if !hasValidID || len(cmd.Targets) == 0 || cmd.DeadlineMillis < 0 {
+		return true
+	}
+
+	switch cmd.Action {
+	case SeekAction:
+		return slices.ContainsFunc(cmd.Targets, func(t Target) bool { return !t.isValidForSeek(maxMetadataSize) })
+	case PauseAction, ResumeAction:
+		return slices.ContainsFunc(cmd.Targets, func(t Target) bool { return !t.isValidForPause() })
+	default:
+		return true
+	}
+}
+
+// isValidForSeek reports whether the target names one partition, and an offset that a client could commit.
+func (t *Target) isValidForSeek(maxMetadataSize int) bool {
+	namesPartition := t.Topic != "" && t.partition().isValid()
+	return namesPartition && t.Offset >= 0 && !utf16Longer(t.Metadata, maxMetadataSize)
+}
+
+// isValidForPause reports whether the target names the whole group, a topic or one partition.
+func (t *Target) isValidForPause() bool {
+	if t.Partition == AllPartitions {
+		return true
+	}
+	return t.Topic != "" && t.Partition >= 0
+}
+
+// hasOutsideCommit reports whether an empty group has a recent commit that neither a member nor a seek has made.
+func (s *State) hasOutsideCommit(g *group) bool {
+	// A commit from before the group became empty was a member's.
+	emptySince := g.machine().info().stateTimestamp
+	cutoff := max(s.now.Add(-outsideCommitWindow).UnixMilli(), emptySince)
+
+	for topic, stored := range g.allOffsets() {
+		offset, ok := decodeOffset(stored.value)
+		if !ok || offset.imported || offset.committedAt <= cutoff {
+			continue
+		}
+
+		seek := s.controls[g.id].seekIn(Partition{topic.name(), stored.partition})
+		isFromSeek := seek != nil && seek.Phase != Replaced
+		if !isFromSeek {
+			return true
+		}
+	}
+	return false
+}
