@@ -41,13 +41,6 @@ const (
 	SeekOrPause        RebalanceReason = "seek_or_pause"    // an operator ran a seek, pause or resume
 )
 
-// MigrationReason is the MemberName.Reason of a member that the sidecars removed to migrate its group.
-const MigrationReason = "the group is migrating"
-
-// ExitReason is the reason with which a sidecar leaves a group for a member. The active sidecar matches on this text, so
-// it must not change.
-const ExitReason = "its application has exited"
-
 // MemberName identifies a member.
 type MemberName struct {
 	ID       string `json:"member"`

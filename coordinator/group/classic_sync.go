@@ -233,14 +233,14 @@ func (s *State) removeLeaving(c *classicGroup, l kmsg.LeaveGroupRequestMember) i
 		m = c.static[*l.InstanceID]
 	case s.dropPending(c, l.MemberID):
 		return 0
-	case m != nil && s.hasMoved(&m.connectionHistory, l.Reason):
+	case m != nil && s.hasMoved(&m.connectionHistory, leaveKindOf(l.Reason)):
 		return errUnknownMember
 	default:
 		if code := c.validateMember(l.MemberID, l.InstanceID); code != 0 {
 			return code
 		}
 	}
-	c.noteDeparture(s, m.id, m.assignment, l.Reason)
+	c.noteDeparture(s, m.id, m.assignment, leaveKindOf(l.Reason))
 	c.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, l.Reason)
 	s.removeMember(c, m)
 	return 0

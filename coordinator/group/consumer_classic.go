@@ -208,10 +208,10 @@ func (g *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) 
 			codes = append(codes, rej.code)
 			continue
 		}
-		if s.hasMoved(&m.connectionHistory, l.Reason) {
+		if s.hasMoved(&m.connectionHistory, leaveKindOf(l.Reason)) {
 			codes = append(codes, errUnknownMember)
 		} else if codes = append(codes, 0); !seen[m] {
-			g.noteDeparture(s, m.id, g.classicAssignment(m, m.owned()), l.Reason)
+			g.noteDeparture(s, m.id, g.classicAssignment(m, m.owned()), leaveKindOf(l.Reason))
 			g.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, l.Reason)
 			departing, seen[m] = append(departing, m), true
 		}

@@ -159,7 +159,7 @@ func (g *consumerGroup) handleLeave(
 	}
 	resp.MemberID, resp.MemberEpoch = &hb.MemberID, hb.MemberEpoch
 	if hb.MemberEpoch == leaveEpoch {
-		g.noteDeparture(s, m.id, g.classicAssignment(m, m.owned()), nil)
+		g.noteDeparture(s, m.id, g.classicAssignment(m, m.owned()), ordinaryLeave)
 		g.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, nil)
 		g.fenceMembers(s, m)
 		return nil

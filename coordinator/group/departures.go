@@ -1,7 +1,5 @@
 package group
 
-import "slices"
-
 // maxDepartures limits the departures that a group remembers until they are taken.
 const maxDepartures = 16
 
@@ -14,10 +12,8 @@ type Departure struct {
 }
 
 // noteDeparture remembers a member that is leaving, unless an operator's command has removed it.
-func (b *machineBase) noteDeparture(s *State, member string, assignment []byte, reason *string) {
-	operatorReasons := []string{lateForSeekReason, LateForPauseReason, MigrationReason}
-	isRemoved := reason != nil && slices.Contains(operatorReasons, *reason)
-	if isRemoved || len(assignment) == 0 || len(b.departures) == maxDepartures {
+func (b *machineBase) noteDeparture(s *State, member string, assignment []byte, kind leaveKind) {
+	if kind == leaveForCommand || len(assignment) == 0 || len(b.departures) == maxDepartures {
 		return
 	}
 	b.departures = append(b.departures, Departure{At: s.now.UnixMilli(), Member: member, Assignment: assignment})

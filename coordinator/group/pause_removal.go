@@ -13,9 +13,6 @@ import (
 // Healthy members learn of the rebalance only after the stalled ones have rejoined or been removed. Otherwise even a
 // cooperative member would stop, because its next commit waits behind its JoinGroup.
 
-// LateForPauseReason is the reason given for a member that a pause or resume has removed.
-const LateForPauseReason = "it did not respond in time to a pause or resume"
-
 // Removal selects which members a pause or resume may remove. It lasts until the members have followed the command.
 type Removal struct {
 	Stalled        []string `json:"stalled,omitempty"`     // member ids

@@ -70,8 +70,8 @@ func (s *State) hasDisconnected(p *connectionHistory, within time.Duration) bool
 }
 
 // hasMoved reports whether a sidecar takes a member's application for exited, although it now uses another sidecar.
-func (s *State) hasMoved(p *connectionHistory, leaveReason *string) bool {
-	return stringOrEmpty(leaveReason) == ExitReason && len(p.connections) > 0 && p.sender.via != s.in.Client.Via
+func (s *State) hasMoved(p *connectionHistory, kind leaveKind) bool {
+	return kind == leaveAfterExit && len(p.connections) > 0 && p.sender.via != s.in.Client.Via
 }
 
 // isSameClient reports whether a member is dynamic and has the same client id and host as the current request.

@@ -317,5 +317,3 @@ func (c *control) dropOldSeeks(s *State) {
 		c.markChanged(s)
 	}
 }
-
-const lateForSeekReason = "it did not revoke its partitions in time for a seek"
