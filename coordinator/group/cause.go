@@ -241,6 +241,16 @@ func (b *machineBase) beginRebalance(s *State) {
 	b.rebalance = &Rebalance{Group: b.group.id, Began: s.now}
 }
 
+// recordGeneration adds the resulting generation, and the causes so far, to the rebalance in progress. Later causes
+// belong to the next one.
+func (b *machineBase) recordGeneration(s *State, generation int32, members int) {
+	b.rebalance.Generation = generation
+	b.rebalance.Members = members
+	b.rebalance.Joined = s.now
+	b.rebalance.Causes = b.causes
+	b.causes = nil
+}
+
 // interruptRebalance ends the rebalance in progress, if any, when the group changes its type.
 func (b *machineBase) interruptRebalance(s *State) {
 	if r := b.rebalance; r != nil {

@@ -50,7 +50,9 @@ func (g *consumerGroup) validateTxnCommit(in *Input, req *kmsg.TxnOffsetCommitRe
 	switch {
 	case m == nil:
 		return errUnknownMember
-	case req.Generation > m.epoch || req.Generation < m.epoch && !m.hasOwnedSince(in, asCommit(req), req.Generation):
+	case req.Generation > m.epoch:
+		return m.staleError()
+	case req.Generation < m.epoch && !m.hasOwnedSince(in, asCommit(req), req.Generation):
 		return m.staleError()
 	}
 	return 0

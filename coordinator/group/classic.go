@@ -15,12 +15,16 @@ import (
 // ClassicType is Kafka's name for the classic group type.
 const ClassicType = "classic"
 
+var classicGroupType = &groupType{records: []recordType{
+	{key: keyGroup, changesMembership: true},
+	{key: keyRound},
+	{key: keyDeparted},
+}}
+
 func init() {
-	register(&groupType{
-		records: []recordType{{key: keyGroup, changesMembership: true}, {key: keyRound}, {key: keyDeparted}},
-		load:    (*State).loadClassic,
-		serve:   (*State).serveClassic,
-	})
+	classicGroupType.load = (*State).loadClassic
+	classicGroupType.serve = (*State).serveClassic
+	register(classicGroupType)
 }
 
 func (s *State) serveClassic(in *Input) bool {

@@ -55,15 +55,13 @@ func sortedTopics(protocols []protocol) []string {
 
 // recordJoinPhaseEnd fills in the current Rebalance at the end of the join phase.
 func (s *State) recordJoinPhaseEnd(c *classicGroup) {
-	r := c.rebalance
-	r.Generation, r.Members, r.Joined = c.generation, len(c.members), s.now
-	r.Causes, c.causes = c.causes, nil
+	c.recordGeneration(s, c.generation, len(c.members))
 	if c.awaitingJoin < 2 || c.inInitialDelay {
 		return
 	}
 	last := slices.MaxFunc(c.members, func(a, b *member) int { return a.join.parkedAt.Compare(b.join.parkedAt) })
-	name := last.name()
-	r.Last, r.LastMillis = &name, last.join.parkedAt.Sub(r.Began).Milliseconds()
+	c.rebalance.Last = new(last.name())
+	c.rebalance.LastMillis = last.join.parkedAt.Sub(c.rebalance.Began).Milliseconds()
 }
 
 func (c *classicGroup) explainRejection(s *State, req kmsg.Request, reason RejectReason) (why, hint string) {

@@ -152,7 +152,9 @@ func (s *State) heartbeatGroup(in *Input, req *kmsg.HeartbeatRequest) {
 
 	s.respond(in.Call, resp)
 	// An error makes the client rejoin or start over, so a deposed coordinator must never send one.
-	s.effects.Replies[len(s.effects.Replies)-1].Recent = resp.ErrorCode == 0
+	if resp.ErrorCode == 0 {
+		s.allowRecentBarrier()
+	}
 }
 
 func (c *classicGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {

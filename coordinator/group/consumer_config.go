@@ -42,18 +42,27 @@ func IsLocalConfig(name string) bool { return strings.HasPrefix(name, configPref
 // groupConfig is the effective configuration of one group.
 type groupConfig struct {
 	sessionTimeout     time.Duration
-	heartbeatInterval  time.Duration // 0 means that it depends on the group's size
-	assignmentInterval time.Duration // negative means that it depends on the group's size
+	heartbeatInterval  time.Duration // or dependsOnSize
+	assignmentInterval time.Duration // or dependsOnSize
 }
 
+// dependsOnSize stands for an interval that the group does not override. It then grows with the group.
+const dependsOnSize time.Duration = -1
+
+// configOf returns the sidecars' settings with a group's overrides applied.
 func (s *State) configOf(id string) groupConfig {
-	c := groupConfig{s.cfg.Consumer.SessionTimeout, 0, -1}
+	c := groupConfig{
+		sessionTimeout:     s.cfg.Consumer.SessionTimeout,
+		heartbeatInterval:  dependsOnSize,
+		assignmentInterval: dependsOnSize,
+	}
 	if value := s.table(ConfigRecord)[id]; value != nil {
 		c.apply(decodeConfig(value))
 	}
 	return c
 }
 
+// apply sets the fields for which values has an override.
 func (c *groupConfig) apply(values map[string]string) {
 	fields := map[string]*time.Duration{
 		configSession:    &c.sessionTimeout,
@@ -103,7 +112,8 @@ func (s *State) MergeConfig(id string, changes map[string]*string, replace bool)
 		values = decodeConfig(s.table(ConfigRecord)[id])
 	}
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
-		if delete(values, name); changes[name] == nil {
+		if changes[name] == nil {
+			delete(values, name)
 			continue
 		}
 		value, err := s.cfg.Consumer.normalize(name, strings.TrimSpace(*changes[name]))
@@ -131,7 +141,8 @@ func ConfigOrder(config map[string]*string) []string {
 
 // normalize validates a setting and returns its value in canonical form.
 func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
-	minValue, maxValue, flags := time.Duration(0), maxAssignmentInterval, ""
+	var minValue, maxValue time.Duration
+	var flags string
 	switch name {
 	case configOffload:
 		if value = strings.ToLower(value); value != "true" && value != "false" {
@@ -145,6 +156,7 @@ func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 		minValue, maxValue = cfg.MinHeartbeatInterval, cfg.MaxHeartbeatInterval
 		flags = " (the sidecars' --group-consumer-min-heartbeat-interval and --group-consumer-max-heartbeat-interval)"
 	case configAssignment:
+		maxValue = maxAssignmentInterval
 	default:
 		return "", fmt.Errorf("unknown group configuration %s", displayName(name))
 	}
@@ -158,15 +170,21 @@ func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 
 // Configure stores a group's overrides, which the caller must have validated.
 func (e Editor) Configure(id string, values map[string]string) {
-	var value []byte
-	// An empty record tells a handover that entries were deleted.
-	if len(values) > 0 || e.s.table(ConfigRecord)[id] != nil {
-		value = kbin.AppendInt32(newConsumerValue(64), int32(len(values)))
-		for _, name := range slices.Sorted(maps.Keys(values)) {
-			value = kbin.AppendString(kbin.AppendString(value, name), values[name])
-		}
+	// A group that has had overrides keeps an empty record, which tells a handover that they were deleted.
+	hasRecord := e.s.Lookup(ConfigRecord, id) != nil
+	if len(values) > 0 || hasRecord {
+		e.Put(ConfigRecord, id, encodeConfig(values))
 	}
-	e.Put(ConfigRecord, id, value)
+}
+
+func encodeConfig(values map[string]string) []byte {
+	dst := newConsumerValue(64)
+	dst = kbin.AppendInt32(dst, int32(len(values)))
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		dst = kbin.AppendString(dst, name)
+		dst = kbin.AppendString(dst, values[name])
+	}
+	return dst
 }
 
 func decodeConfig(value []byte) map[string]string {

@@ -31,7 +31,8 @@ const (
 // reportTimeout is how long a member gets to report its partitions before a full request is demanded (again).
 const reportTimeout = 3 * time.Second
 
-// Changed records that the member has a new assignment.
+// Changed records that the member has a new assignment. Only a member that had confirmed the previous one is certain to
+// see a difference, and so to report again.
 func (d *Delivery) Changed(now time.Time) {
 	d.since = now
 	if d.state == deliveryConfirmed {
@@ -65,6 +66,6 @@ func (d *Delivery) DemandReport(now time.Time) bool {
 
 // IsFullHeartbeat reports whether a heartbeat has all the fields that make a coordinator repeat the assignment.
 func IsFullHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
-	return req.RebalanceTimeoutMillis != -1 && req.Topics != nil &&
-		(req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil)
+	hasSubscription := req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil
+	return hasSubscription && req.RebalanceTimeoutMillis != omittedTimeout && req.Topics != nil
 }

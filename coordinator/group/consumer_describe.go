@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -18,9 +19,9 @@ func (g *consumerGroup) state() string {
 	switch {
 	case len(g.byID) == 0:
 		return "Empty"
-	case g.epoch > g.assignmentEpoch:
+	case g.isAssigning():
 		return "Assigning"
-	case g.reconciledCount < len(g.byID):
+	case !g.allReconciled():
 		return "Reconciling"
 	}
 	return "Stable"
@@ -65,29 +66,40 @@ func namedPartitions[T any](all *groupTopics, catalog Catalog, list []T, id func
 
 func (g *consumerGroup) addDetails(s *State, desc *Description) {
 	for i, m := range g.sortedMembers() {
-		d := &desc.Members[i]
-		d.Type, d.Epoch = ConsumerType, m.epoch
-		d.Pattern, d.Topics = m.subscription.pattern, append(d.Topics, m.subscription.names...)
-		if m.isClassic() {
-			d.Type = ClassicType
-		}
-		d.SessionTimeout, d.RebalanceTimeout = millis(m.sessionTimer.timeout), millis(m.rebalanceTimeout)
-		d.LastSeen = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
-		m.consumerActivity.addTo(d)
-		d.Partitions = namedPartitions(&g.topics, s.catalog, m.assigned, assignedPartition.id)
-		switch {
-		case m.epoch == StaticLeaveEpoch:
-			d.Activity, d.Since = Away, m.changedAt
-		case m.state == unrevokedPartitions:
-			d.Activity, d.Since = Revoking, m.changedAt
-			d.Moving = namedPartitions(&g.topics, s.catalog, m.revoking, assignedPartition.id)
-		case m.state == unreleasedPartitions:
-			missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return g.owners[p] == m })
-			d.Activity, d.Since = Expecting, m.changedAt
-			d.Moving = namedPartitions(&g.topics, s.catalog, missing, partitionID.id)
-		case m.epoch < g.epoch:
-			d.Activity, d.Since = NotNotified, desc.Began
-		}
+		g.addMemberDetails(s, m, &desc.Members[i])
+		g.addActivity(s, m, &desc.Members[i], desc.Began)
+	}
+}
+
+func (g *consumerGroup) addMemberDetails(s *State, m *consumerMember, d *MemberDescription) {
+	d.Type = ConsumerType
+	if m.isClassic() {
+		d.Type = ClassicType
+	}
+
+	d.Epoch = m.epoch
+	d.Pattern, d.Topics = m.subscription.pattern, append(d.Topics, m.subscription.names...)
+	d.Partitions = namedPartitions(&g.topics, s.catalog, m.assigned, assignedPartition.id)
+
+	d.SessionTimeout, d.RebalanceTimeout = millis(m.sessionTimer.timeout), millis(m.rebalanceTimeout)
+	d.LastSeen = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
+	m.consumerActivity.addTo(d)
+}
+
+// addActivity describes what a member is doing, unless it is simply consuming.
+func (g *consumerGroup) addActivity(s *State, m *consumerMember, d *MemberDescription, rebalanceBegan time.Time) {
+	switch {
+	case m.epoch == StaticLeaveEpoch:
+		d.Activity, d.Since = Away, m.changedAt
+	case m.state == unrevokedPartitions:
+		d.Activity, d.Since = Revoking, m.changedAt
+		d.Moving = namedPartitions(&g.topics, s.catalog, m.revoking, assignedPartition.id)
+	case m.state == unreleasedPartitions:
+		missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return g.owners[p] == m })
+		d.Activity, d.Since = Expecting, m.changedAt
+		d.Moving = namedPartitions(&g.topics, s.catalog, missing, partitionID.id)
+	case m.epoch < g.epoch:
+		d.Activity, d.Since = NotNotified, rebalanceBegan
 	}
 }
 
@@ -131,22 +143,7 @@ func (g *consumerGroup) describedSize() int { return 64 + g.bytes + 16*len(g.own
 func (g *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, budget *int) {
 	d.State, d.Epoch, d.AssignmentEpoch = g.state(), g.epoch, g.assignmentEpoch
 	d.AssignorName = g.assignorName(&s.cfg.Consumer)
-	described := func(topics iter.Seq2[[16]byte, []int32]) (a kmsg.Assignment) {
-		for id, partitions := range topics {
-			if name, known := g.topics.nameOf(s.catalog, id); known {
-				*budget -= topicEntryBytes + len(name)
-				a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{
-					TopicID:    id,
-					Topic:      name,
-					Partitions: partitions,
-				})
-			}
-		}
-		slices.SortFunc(a.TopicPartitions, func(a, b kmsg.AssignmentTopicPartition) int {
-			return cmp.Compare(a.Topic, b.Topic)
-		})
-		return a
-	}
+
 	for _, m := range g.sortedMembers() {
 		dm := kmsg.ConsumerGroupDescribeResponseGroupMember{
 			MemberID:             m.id,
@@ -158,12 +155,29 @@ func (g *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponse
 			SubscribedTopics:     m.subscription.names,
 			SubscribedTopicRegex: &m.subscription.pattern,
 			MemberType:           ConsumerMemberType,
-			Assignment:           described(byTopic(m.owned(), assignedPartition.id)),
-			TargetAssignment:     described(byTopic(m.target, partitionID.id)),
+			Assignment:           g.describeAssignment(s, byTopic(m.owned(), assignedPartition.id), budget),
+			TargetAssignment:     g.describeAssignment(s, byTopic(m.target, partitionID.id), budget),
 		}
 		if m.isClassic() {
 			dm.MemberType = ClassicMemberType
 		}
 		d.Members = append(d.Members, dm)
 	}
+}
+
+// describeAssignment lists partitions in the order of their topics' names, and charges the topics to the response
+// budget. It omits topics whose name is unknown.
+func (g *consumerGroup) describeAssignment(s *State, topics iter.Seq2[[16]byte, []int32], budget *int) kmsg.Assignment {
+	var described []kmsg.AssignmentTopicPartition
+	for id, partitions := range topics {
+		name, known := g.topics.nameOf(s.catalog, id)
+		if !known {
+			continue
+		}
+		*budget -= topicEntryBytes + len(name)
+		described = append(described, kmsg.AssignmentTopicPartition{TopicID: id, Topic: name, Partitions: partitions})
+	}
+
+	slices.SortFunc(described, func(a, b kmsg.AssignmentTopicPartition) int { return cmp.Compare(a.Topic, b.Topic) })
+	return kmsg.Assignment{TopicPartitions: described}
 }

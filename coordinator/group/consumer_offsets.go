@@ -11,7 +11,8 @@ import (
 // minConsumerCommitVersion is the lowest OffsetCommit version that KIP-848 members may use.
 const minConsumerCommitVersion = 9
 
-// validateCommit follows ConsumerGroup.validateOffsetCommit.
+// validateCommit implements offsetPolicy (ConsumerGroup.validateOffsetCommit). A client outside the group may commit
+// only while the group is empty. A member may use an older epoch for partitions that it already had then.
 func (g *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int32) int16 {
 	m, req := g.byID[id], s.in.Request.(*kmsg.OffsetCommitRequest)
 	switch {
@@ -21,7 +22,9 @@ func (g *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int
 		return errUnknownMember
 	case !m.isClassic() && req.Version < minConsumerCommitVersion:
 		return errUnsupportedVersion
-	case epoch > m.epoch || epoch < m.epoch && !m.hasOwnedSince(&s.in, req, epoch):
+	case epoch > m.epoch:
+		return m.staleError()
+	case epoch < m.epoch && !m.hasOwnedSince(&s.in, req, epoch):
 		return m.staleError()
 	}
 	m.lastPoll = s.now
@@ -37,14 +40,21 @@ func (m *consumerMember) hasOwnedSince(in *Input, req *kmsg.OffsetCommitRequest,
 		if req.Version >= 10 {
 			topic = in.topicByID(m.owner.group, t.TopicID)
 		}
+
 		// While the upstream cluster is unavailable, use the id that the group has stored.
-		if own := m.owner.topics.byName[topic.name]; own != nil && topic.id == [16]byte{} {
-			topic.id = own.id
+		if stored := m.owner.topics.byName[topic.name]; stored != nil && topic.id == [16]byte{} {
+			topic.id = stored.id
 		}
+
 		for j := range t.Partitions {
+			// An unknown partition gets its own error, and does not fail the others.
 			index := t.Partitions[j].Partition
-			since, own := m.assignmentEpochOf(partitionID{topic.id, index})
-			if topic.errorCode == 0 && topic.has(index) && (!own || since > epoch) {
+			if topic.errorCode != 0 || !topic.has(index) {
+				continue
+			}
+
+			since, isOwned := m.assignmentEpochOf(partitionID{topic.id, index})
+			if !isOwned || since > epoch {
 				return false
 			}
 		}
@@ -52,6 +62,7 @@ func (m *consumerMember) hasOwnedSince(in *Input, req *kmsg.OffsetCommitRequest,
 	return true
 }
 
+// staleError returns the error code for a wrong epoch in the member's protocol.
 func (m *consumerMember) staleError() int16 {
 	if m.isClassic() {
 		return errIllegalGeneration
@@ -71,7 +82,9 @@ func (g *consumerGroup) committed(s *State, id string) {
 // calls committed() to rewind, and the Java client throws the error instead of rejoining.
 // The error remains after a failover, or if direct KIP-848 consumers are in the group.
 func (g *consumerGroup) validateFetch(id *string, epoch int32) int16 {
-	if id == nil && epoch < 0 || epoch > 0 && epoch <= g.removalEpoch {
+	isOutsideGroup := id == nil && epoch < 0
+	wasRemoved := epoch > 0 && epoch <= g.removalEpoch
+	if isOutsideGroup || wasRemoved {
 		return 0
 	}
 	switch m := g.byID[stringOrEmpty(id)]; {
@@ -86,12 +99,17 @@ func (g *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 // subscribesTo reports whether the group subscribes to the topic. An unresolved pattern is assumed to match every
 // topic.
 func (g *consumerGroup) subscribesTo(topic string) bool {
-	topics := &g.topics
-	return topics.nameRefs[topic] > 0 || topics.byName[topic] != nil || topics.unresolved && len(topics.patternRefs) > 0
+	if g.topics.nameRefs[topic] > 0 || g.topics.byName[topic] != nil {
+		return true
+	}
+	return g.topics.unresolved && len(g.topics.patternRefs) > 0
 }
 
+// subscription implements offsetPolicy. It has the named topics, which may not exist, and those that patterns match.
 func (g *consumerGroup) subscription() iter.Seq[string] {
-	return slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(g.topics.nameRefs)), maps.Keys(g.topics.byName)))
+	names := slices.Collect(maps.Keys(g.topics.nameRefs))
+	names = slices.AppendSeq(names, maps.Keys(g.topics.byName))
+	return slices.Values(names)
 }
 
 // retention starts the retention period when the last member leaves.

@@ -18,6 +18,8 @@ const (
 	maxNonASCII    = 16      // non-ASCII characters and classes, each of which can take milliseconds to parse
 )
 
+// checkPattern rejects a pattern that is invalid or too expensive. The first checks limit the cost of parsing it, which
+// happens in the coordinator loop.
 func checkPattern(pattern string) *rejection {
 	if len(pattern) > maxStringBytes {
 		return rejectf(errInvalidPattern, "the subscription pattern is longer than %d bytes", maxStringBytes).
@@ -52,6 +54,7 @@ func countNonASCII(pattern string) int {
 	return n
 }
 
+// patternSize estimates the size of a pattern once it is compiled, which expands counted repetitions.
 func patternSize(re *syntax.Regexp) int {
 	size := 1 + len(re.Rune)
 	for _, sub := range re.Sub {
@@ -63,6 +66,7 @@ func patternSize(re *syntax.Regexp) int {
 	return size
 }
 
+// hashPattern returns the hash that stands for a pattern in topic records. It is stored, so it must not change.
 func hashPattern(pattern string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(pattern))
@@ -77,49 +81,73 @@ type patternMatches struct {
 	truncated bool                // more than maxGroupTopics topics match
 }
 
+// patternMode is whether a refresh of a group's topics uses the Catalog's results for patterns.
+type patternMode uint8
+
+const (
+	// keepMatches treats every pattern as unresolved.
+	keepMatches patternMode = iota
+	// resolvePatterns uses the results of which the Catalog is certain.
+	resolvePatterns
+)
+
 // matchPatterns returns, by topic, the hashes of the patterns that match it. An unresolved pattern keeps its current
 // topics. The caller must not modify the result.
-func (gt *groupTopics) matchPatterns(catalog Catalog, resolve bool) map[string][]uint64 {
-	names, unresolved := map[string][]string{}, map[uint64]bool{}
+func (gt *groupTopics) matchPatterns(catalog Catalog, mode patternMode) map[string][]uint64 {
+	resolved := map[string][]string{}
+	unresolved := map[uint64]bool{}
 	for pattern := range gt.patternRefs {
-		if matching, certain := catalog.Matching(pattern); certain && resolve {
-			names[pattern] = matching
+		// The Catalog is asked in either mode, because that makes it start to evaluate a new pattern.
+		names, certain := catalog.Matching(pattern)
+		if certain && mode == resolvePatterns {
+			resolved[pattern] = names
 		} else {
 			unresolved[hashPattern(pattern)] = true
 		}
 	}
-	if gt.unresolved = len(unresolved) > 0; gt.unresolved {
-		return gt.computeMatches(names, unresolved).hashes
+
+	// A partial result also depends on the stored topics, so it is not cached.
+	gt.unresolved = len(unresolved) > 0
+	if gt.unresolved {
+		return gt.computeMatches(resolved, unresolved).hashes
 	}
-	if !maps.EqualFunc(names, gt.matches.names, slices.Equal) {
-		gt.matches = gt.computeMatches(names, nil)
+
+	if !maps.EqualFunc(resolved, gt.matches.names, slices.Equal) {
+		gt.matches = gt.computeMatches(resolved, nil)
 	}
 	return gt.matches.hashes
 }
 
-func (gt *groupTopics) computeMatches(names map[string][]string, unresolved map[uint64]bool) patternMatches {
-	m := patternMatches{names: names, hashes: map[string][]uint64{}}
-	for _, pattern := range slices.Sorted(maps.Keys(names)) {
+// computeMatches tags each topic with the hashes of its patterns. resolved has the Catalog's topics by pattern. The
+// patterns whose hashes are in unresolved keep their stored topics.
+func (gt *groupTopics) computeMatches(resolved map[string][]string, unresolved map[uint64]bool) patternMatches {
+	matches := patternMatches{names: resolved, hashes: map[string][]uint64{}}
+
+	// The patterns are sorted, so that the limit leaves out the same topics each time.
+	for _, pattern := range slices.Sorted(maps.Keys(resolved)) {
 		hash := hashPattern(pattern)
-		for _, name := range names[pattern] {
-			if list := m.hashes[name]; list != nil || len(m.hashes) < maxGroupTopics {
-				m.hashes[name] = append(list, hash)
+		for _, name := range resolved[pattern] {
+			hashes, isListed := matches.hashes[name]
+			if isListed || len(matches.hashes) < maxGroupTopics {
+				matches.hashes[name] = append(hashes, hash)
 			} else {
-				m.truncated = true
+				matches.truncated = true
 			}
 		}
 	}
-	for name, t := range gt.byName {
-		for _, hash := range t.patternHashes {
+
+	for name, topic := range gt.byName {
+		for _, hash := range topic.patternHashes {
 			if unresolved[hash] {
-				m.hashes[name] = append(m.hashes[name], hash)
+				matches.hashes[name] = append(matches.hashes[name], hash)
 			}
 		}
 	}
-	for _, list := range m.hashes {
-		slices.Sort(list)
+
+	for _, hashes := range matches.hashes {
+		slices.Sort(hashes)
 	}
-	return m
+	return matches
 }
 
 // reportExcessTopics reports that some matching topics are left unassigned. The report is attributed to a member that

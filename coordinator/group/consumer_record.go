@@ -13,6 +13,10 @@ import (
 // consumerVersion is the value version of all five consumer group record types (docs/internals/formats.md).
 const consumerVersion int16 = 1
 
+// epochsBytes is the size of the epochs record after its version.
+const epochsBytes = 16
+
+// newConsumerValue starts a value with its version, and reserves space for size more bytes.
 func newConsumerValue(size int) []byte {
 	return kbin.AppendInt16(make([]byte, 0, 2+size), consumerVersion)
 }
@@ -27,13 +31,15 @@ func newConsumerReader(value []byte) kbin.Reader {
 }
 
 func (g *consumerGroup) encodeEpochs() []byte {
-	dst := kbin.AppendInt32(newConsumerValue(16), g.epoch)
+	dst := newConsumerValue(epochsBytes)
+	dst = kbin.AppendInt32(dst, g.epoch)
 	dst = kbin.AppendInt32(dst, g.assignmentEpoch)
 	return kbin.AppendInt64(dst, g.stateTimestamp)
 }
 
 func (sub *consumerSubscription) encode() []byte {
-	dst := kbin.AppendInt32(kbin.AppendBytes(nil, []byte(sub.pattern)), int32(len(sub.names)))
+	dst := kbin.AppendBytes(nil, []byte(sub.pattern))
+	dst = kbin.AppendInt32(dst, int32(len(sub.names)))
 	for _, name := range sub.names {
 		dst = kbin.AppendString(dst, name)
 	}
@@ -50,28 +56,44 @@ func (p *profile) size() int {
 	return n
 }
 
+// encodeProfile returns the value of a member's keyMember record. The member id is in the key.
 func (p *profile) encodeProfile() []byte {
-	dst := kbin.AppendNullableString(newConsumerValue(p.size()), p.instance)
-	dst = kbin.AppendString(kbin.AppendString(dst, p.clientID), p.clientHost)
-	dst = kbin.AppendString(kbin.AppendNullableString(dst, p.rack), p.assignor)
-	dst = kbin.AppendInt32(kbin.AppendInt32(dst, millis(p.rebalanceTimeout)), millis(p.sessionTimeout))
-	dst = kbin.AppendInt32(append(dst, p.subscription.key...), int32(len(p.protocols)))
+	dst := newConsumerValue(p.size())
+	dst = kbin.AppendNullableString(dst, p.instance)
+	dst = kbin.AppendString(dst, p.clientID)
+	dst = kbin.AppendString(dst, p.clientHost)
+	dst = kbin.AppendNullableString(dst, p.rack)
+	dst = kbin.AppendString(dst, p.assignor)
+	dst = kbin.AppendInt32(dst, millis(p.rebalanceTimeout))
+	dst = kbin.AppendInt32(dst, millis(p.sessionTimeout))
+
+	// A subscription's key is its encoding.
+	dst = append(dst, p.subscription.key...)
+
+	dst = kbin.AppendInt32(dst, int32(len(p.protocols)))
 	for _, protocol := range p.protocols {
-		dst = kbin.AppendBytes(kbin.AppendString(dst, protocol.name), protocol.metadata)
+		dst = kbin.AppendString(dst, protocol.name)
+		dst = kbin.AppendBytes(dst, protocol.metadata)
 	}
 	return dst
 }
 
 func decodeProfile(id string, value []byte) (p profile, ok bool) {
 	r := newConsumerReader(value)
-	p.identity = identity{id, r.NullableString(), r.String(), r.String()}
+	p.id = id
+	p.instance = r.NullableString()
+	p.clientID = r.String()
+	p.clientHost = r.String()
 	p.rack, p.assignor = r.NullableString(), r.String()
 	p.rebalanceTimeout, p.sessionTimeout = duration(r.Int32()), duration(r.Int32())
-	pattern, names := string(r.NullableBytes()), []string(nil)
+
+	pattern := string(r.NullableBytes())
+	var names []string
 	for n := r.Int32(); n > 0 && r.Ok(); n-- {
 		names = append(names, r.String())
 	}
 	p.subscription = newSubscription(names, pattern)
+
 	for n := r.Int32(); n > 0 && r.Ok(); n-- {
 		p.protocols = append(p.protocols, protocol{r.String(), r.NullableBytes()})
 	}
@@ -83,41 +105,68 @@ func decodeProfile(id string, value []byte) (p profile, ok bool) {
 func appendPartitions[T any](dst []byte, list []T, id func(T) partitionID, each func([]byte, T) []byte) []byte {
 	done := 0
 	for topic, partitions := range byTopic(list, id) {
-		dst = append(binary.AppendUvarint(dst, uint64(len(partitions))), topic[:]...)
+		dst = binary.AppendUvarint(dst, uint64(len(partitions)))
+		dst = append(dst, topic[:]...)
 		for _, index := range partitions {
-			dst = each(binary.AppendUvarint(dst, uint64(index)), list[done])
+			dst = binary.AppendUvarint(dst, uint64(index))
+			dst = each(dst, list[done])
 			done++
 		}
 	}
+
+	// A partition count of 0 ends the list.
 	return append(dst, 0)
 }
 
 // readPartitions decodes a list that appendPartitions wrote. each reads the fields that follow a partition's index.
 func readPartitions(r *kbin.Reader, each func(partitionID)) {
-	for n := r.Uvarint(); n > 0; n = r.Uvarint() {
-		for topic := r.Uuid(); n > 0 && r.Ok(); n-- {
-			each(partitionID{topic, int32(min(r.Uvarint(), math.MaxInt32))})
+	for {
+		count := r.Uvarint()
+		if count == 0 {
+			return
+		}
+
+		topic := r.Uuid()
+		for ; count > 0 && r.Ok(); count-- {
+			index := min(r.Uvarint(), math.MaxInt32)
+			each(partitionID{topic, int32(index)})
 		}
 	}
 }
 
-func (m *consumerMember) encodeOwned() []byte {
-	dst := append(kbin.AppendInt32(kbin.AppendInt32(newConsumerValue(64), m.epoch), m.previousEpoch), byte(m.state))
-	dst = binary.BigEndian.AppendUint64(append(dst, m.lastChangeRequest.session[:]...), m.lastChangeRequest.ordinal)
-	since := func(dst []byte, p assignedPartition) []byte {
+func appendAssigned(dst []byte, list []assignedPartition) []byte {
+	return appendPartitions(dst, list, assignedPartition.id, func(dst []byte, p assignedPartition) []byte {
 		return binary.AppendUvarint(dst, uint64(p.assignedEpoch))
-	}
-	dst = appendPartitions(dst, m.assigned, assignedPartition.id, since)
-	return appendPartitions(dst, m.revoking, assignedPartition.id, since)
+	})
 }
 
+func readAssigned(r *kbin.Reader) (list []assignedPartition) {
+	readPartitions(r, func(p partitionID) {
+		list = append(list, assignedPartition{partitionID: p, assignedEpoch: int32(r.Uvarint())})
+	})
+	return list
+}
+
+// encodeOwned returns the value of a member's keyOwned record, which has its current assignment.
+func (m *consumerMember) encodeOwned() []byte {
+	dst := newConsumerValue(64)
+	dst = kbin.AppendInt32(dst, m.epoch)
+	dst = kbin.AppendInt32(dst, m.previousEpoch)
+	dst = append(dst, byte(m.state))
+	dst = append(dst, m.lastChangeRequest.session[:]...)
+	dst = binary.BigEndian.AppendUint64(dst, m.lastChangeRequest.ordinal)
+	dst = appendAssigned(dst, m.assigned)
+	return appendAssigned(dst, m.revoking)
+}
+
+// decodeOwned is the inverse of encodeOwned, and reports whether the value was readable.
 func (m *consumerMember) decodeOwned(value []byte) bool {
 	r := newConsumerReader(value)
 	m.epoch, m.previousEpoch = r.Int32(), r.Int32()
 	m.state = min(memberState(r.Int8()), unreleasedPartitions)
 	m.lastChangeRequest = requestID{r.Uuid(), uint64(r.Int64())}
-	readPartitions(&r, func(p partitionID) { m.assigned = append(m.assigned, assignedPartition{p, int32(r.Uvarint())}) })
-	readPartitions(&r, func(p partitionID) { m.revoking = append(m.revoking, assignedPartition{p, int32(r.Uvarint())}) })
+	m.assigned = readAssigned(&r)
+	m.revoking = readAssigned(&r)
 	return r.Ok()
 }
 
@@ -159,23 +208,28 @@ func decodeTopic(name string, value []byte) (*groupTopic, bool) {
 func (s *State) loadConsumer(entry *group) {
 	g := decodeConsumerGroup(entry)
 	g.start(s, entry)
-	g.needsReassignment = len(g.byID) > 0 && g.epoch == g.assignmentEpoch && !g.targetsAreComplete()
-	if len(g.byID) > 0 && (g.epoch > g.assignmentEpoch || slices.ContainsFunc(g.sortedMembers(), g.isReconciling)) {
+	if len(g.byID) == 0 {
+		return
+	}
+
+	// A truncated append may have left targets that look up to date and are not.
+	if !g.isAssigning() {
+		g.verifyTargets()
+	}
+
+	// The rebalance continues from the records. Only its report has to be started again.
+	if g.isAssigning() || slices.ContainsFunc(g.sortedMembers(), g.isReconciling) {
 		g.addGroupCause(s, CoordinatorChanged)
 		g.beginRebalance(s)
 	}
 }
 
-// isReconciling reports whether a member has yet to reach its target. Static members that have left do not count.
-func (g *consumerGroup) isReconciling(m *consumerMember) bool {
-	return m.epoch != StaticLeaveEpoch && !g.isReconciled(m)
-}
-
 // decodeConsumerGroup builds a consumer group from its records.
 func decodeConsumerGroup(entry *group) *consumerGroup {
 	g := newConsumerGroup(firstEpoch)
-	if r := newConsumerReader(entry.record(keyEpochs)); len(r.Src) >= 16 {
-		g.epoch, g.assignmentEpoch, g.stateTimestamp = r.Int32(), r.Int32(), r.Int64()
+	if r := newConsumerReader(entry.record(keyEpochs)); len(r.Src) >= epochsBytes {
+		g.groupEpochs = groupEpochs{epoch: r.Int32(), assignmentEpoch: r.Int32()}
+		g.stateTimestamp = r.Int64()
 	}
 	values := entry.records.perMember
 	byName := func(a, b memberKey) int { return cmp.Compare(a.member, b.member) }
@@ -186,12 +240,23 @@ func decodeConsumerGroup(entry *group) *consumerGroup {
 				g.topics.set(t.name, t)
 			}
 		case keyMember:
-			p, ok := decodeProfile(key.member, values[key])
-			m := &consumerMember{profile: p, target: decodeTarget(values[memberKey{keyTarget, key.member}])}
-			if ok && m.decodeOwned(values[memberKey{keyOwned, key.member}]) {
+			if m, ok := decodeMember(key.member, values); ok {
 				g.add(m)
 			}
 		}
 	}
 	return g
+}
+
+// decodeMember builds a member from its three records. It reports false if the profile or the assignment is unreadable.
+// A missing target is only empty, and verifyTargets notices that.
+func decodeMember(id string, values map[memberKey][]byte) (*consumerMember, bool) {
+	p, ok := decodeProfile(id, values[memberKey{keyMember, id}])
+	if !ok {
+		return nil, false
+	}
+
+	m := &consumerMember{profile: p, target: decodeTarget(values[memberKey{keyTarget, id}])}
+	ok = m.decodeOwned(values[memberKey{keyOwned, id}])
+	return m, ok
 }

@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// A large group pauses between assignments, which batches its changes and keeps the assignor to a few percent of the
+// A large group waits between assignments, which batches its changes and keeps the assignor to a few percent of the
 // loop's time.
 //
-// Unlike Kafka: a small group does not pause. Kafka waits one second between assignments for every group.
+// Unlike Kafka: a small group does not wait. Kafka waits one second between assignments for every group.
 const (
-	pausePerItem       = 25 * time.Microsecond // per member and per partition
-	minAssignmentPause = 10 * time.Millisecond // shorter pauses are skipped
-	maxAssignmentPause = time.Second
+	assignmentWaitPerItem = 25 * time.Microsecond // per member and per partition
+	minAssignmentWait     = 10 * time.Millisecond // shorter waits are skipped
+	maxAssignmentWait     = time.Second
 )
 
 // A member's partitions must fit in one record.
@@ -25,130 +25,113 @@ const (
 	maxTargetBytes  = maxRecordBytes - 2*maxStringBytes - 128
 )
 
-// partitionEntryBytes returns an upper bound for the bytes that appending p to a sorted list adds to the member's
-// record. A topic with several partitions can appear twice: among the assigned partitions and among those being
-// revoked.
-func partitionEntryBytes(list []partitionID, p partitionID) int {
-	var index [binary.MaxVarintLen32]byte
-	size := binary.PutUvarint(index[:], uint64(p.index)) + binary.MaxVarintLen32 // plus its assignment epoch
-	if len(list) < 2 || list[len(list)-2].topic != p.topic {
-		size += topicEntryBytes
-	}
-	return size
+// targetBuilder collects a member's target, as far as it fits into a record.
+type targetBuilder struct {
+	partitions []partitionID
+	bytes      int // an upper bound for their size in a record, including the partitions that were left out
 }
 
-// assignIfDue recomputes the target assignment if the group epoch has advanced (maybeUpdateTargetAssignment).
-func (g *consumerGroup) assignIfDue(s *State, immediately bool) {
+// add appends a partition if it fits. Partitions must be added in order.
+func (b *targetBuilder) add(p partitionID) {
+	// A partition is stored as its index and its assignment epoch.
+	var index [binary.MaxVarintLen32]byte
+	b.bytes += binary.PutUvarint(index[:], uint64(p.index)) + binary.MaxVarintLen32
+
+	// A topic can be listed twice, as assigned and as being revoked, so its first two partitions each pay for an entry.
+	count := len(b.partitions)
+	if count < 2 || b.partitions[count-2].topic != p.topic {
+		b.bytes += topicEntryBytes
+	}
+
+	if !b.isTruncated() {
+		b.partitions = append(b.partitions, p)
+	}
+}
+
+func (b *targetBuilder) isTruncated() bool { return b.bytes > maxTargetBytes }
+
+// assignIfDue recomputes the targets if they are out of date, and the wait after the last assignment has passed
+// (maybeUpdateTargetAssignment).
+func (g *consumerGroup) assignIfDue(s *State) {
+	g.bumpEpochIfIncomplete(s)
+	if g.isAssigning() && !s.now.Before(g.nextAssignmentAt) {
+		g.assign(s)
+	}
+}
+
+// assignNow is assignIfDue without the wait.
+func (g *consumerGroup) assignNow(s *State) {
+	g.bumpEpochIfIncomplete(s)
+	if g.isAssigning() {
+		g.assign(s)
+	}
+}
+
+// bumpEpochIfIncomplete starts a new epoch if verifyTargets has asked for one. Members that are reconciled would not
+// notice new targets within the same epoch.
+func (g *consumerGroup) bumpEpochIfIncomplete(s *State) {
 	if g.needsReassignment {
 		g.addGroupCause(s, CoordinatorChanged)
 		g.bumpEpoch(s)
 	}
-	if g.epoch == g.assignmentEpoch || !immediately && s.now.Before(g.nextAssignmentAt) {
-		return
-	}
+}
+
+// assign runs the assignor, and stores the targets for the group's epoch.
+func (g *consumerGroup) assign(s *State) {
+	// With the topics in the order of their ids, each target comes out sorted.
 	members := g.sortedMembers()
 	topics := slices.SortedFunc(maps.Values(g.topics.byID), func(a, b *groupTopic) int {
 		return bytes.Compare(a.id[:], b.id[:])
 	})
-	a := g.assignorInput(s, members, topics)
-	g.assignor = g.assignorName(&s.cfg.Consumer)
-	assignors[g.assignor](a)
 
-	targets, size, items := make([][]partitionID, len(members)), make([]int, len(members)), len(members)
-	for i, t := range topics {
-		items += int(t.partitions)
-		for p, owner := range a.topics[i].owners {
-			if owner == unassigned {
-				continue
-			}
-			next := partitionID{t.id, int32(p)}
-			if size[owner] += partitionEntryBytes(targets[owner], next); size[owner] <= maxTargetBytes {
-				targets[owner] = append(targets[owner], next)
+	assignment := g.assignorInput(s, members, topics)
+	g.assignor = g.assignorName(&s.cfg.Consumer)
+	assignors[g.assignor](assignment)
+
+	targets := make([]targetBuilder, len(members))
+	for i, topic := range topics {
+		for index, owner := range assignment.topics[i].owners {
+			if owner != unassigned {
+				targets[owner].add(partitionID{topic.id, int32(index)})
 			}
 		}
 	}
 	for i, m := range members {
-		if size[i] > maxTargetBytes {
-			g.reportUnassigned(s, m, "to get its assignment", Problem{
-				fmt.Sprintf("only %d of the member's partitions fit in a record, and the rest are not consumed",
-					len(targets[i])),
-				"start more members, or split the topics into several groups",
-			})
-		}
-		if !slices.Equal(m.target, targets[i]) {
-			m.target = slices.Clip(targets[i])
-			s.putMemberRecord(g.group, keyTarget, m.id, encodeTarget(m.target))
-		}
+		g.setTarget(s, m, &targets[i])
 	}
-	g.assignmentEpoch, g.reconciledCount = g.epoch, 0
-	s.putGroupRecord(g.group, keyEpochs, g.encodeEpochs()) // written last, to mark the targets complete
-	g.nextAssignmentAt = s.now.Add(s.assignmentPause(g.group.id, items))
+
+	g.finishAssignment(s)
+	g.nextAssignmentAt = s.now.Add(g.assignmentWait(s))
 }
 
-func (s *State) assignmentPause(id string, items int) time.Duration {
-	if override := s.configOf(id).assignmentInterval; override >= 0 {
+// setTarget stores a member's target if it has changed, and warns the operator if it is truncated.
+func (g *consumerGroup) setTarget(s *State, m *consumerMember, target *targetBuilder) {
+	if target.isTruncated() {
+		g.reportUnassigned(s, m, "to get its assignment", Problem{
+			Cause: fmt.Sprintf("only %d of the member's partitions fit in a record, and the rest are not consumed",
+				len(target.partitions)),
+			Hint: "start more members, or split the topics into several groups",
+		})
+	}
+
+	if !slices.Equal(m.target, target.partitions) {
+		m.target = slices.Clip(target.partitions)
+		s.putMemberRecord(g.group, keyTarget, m.id, encodeTarget(m.target))
+	}
+}
+
+// assignmentWait returns how long the group waits after one assignment before it computes the next.
+func (g *consumerGroup) assignmentWait(s *State) time.Duration {
+	if override := s.configOf(g.group.id).assignmentInterval; override >= 0 {
 		return override
 	}
-	if pause := time.Duration(items) * pausePerItem; pause >= minAssignmentPause {
-		return min(pause, maxAssignmentPause)
-	}
-	return 0
-}
 
-// assignorInput returns the subscribers and current target owners of each topic.
-func (g *consumerGroup) assignorInput(s *State, members []*consumerMember, topics []*groupTopic) *assignment {
-	a := &assignment{racks: make([]string, len(members)), topics: make([]topicAssignment, len(topics))}
-	subscribers := map[*consumerSubscription][]int32{}
-	byName, byHash := map[string][]int32{}, map[uint64][]int32{} // a subscription is identified by its first member
-	for i, m := range members {
-		if a.racks[i] = stringOrEmpty(m.rack); m.rack != nil {
-			a.hasRacks = true
-		}
-		sub := m.subscription
-		if subscribers[sub] = append(subscribers[sub], int32(i)); len(subscribers[sub]) > 1 {
-			continue
-		}
-		for _, name := range sub.names {
-			byName[name] = append(byName[name], int32(i))
-		}
-		if sub.pattern != "" {
-			byHash[sub.patternHash] = append(byHash[sub.patternHash], int32(i))
-		}
+	items := len(g.byID) + g.topics.partitionCount()
+	wait := time.Duration(items) * assignmentWaitPerItem
+	if wait < minAssignmentWait {
+		return 0
 	}
-	byID := make(map[[16]byte]*topicAssignment, len(topics))
-	subscriberSets := map[string]*subscriberSet{}
-	var key []byte
-	for i, t := range topics {
-		firsts := byName[t.name]
-		for _, hash := range t.patternHashes {
-			firsts = append(firsts, byHash[hash]...)
-		}
-		slices.Sort(firsts)
-		key = key[:0]
-		var lists [][]int32
-		for _, first := range slices.Compact(firsts) {
-			key = binary.AppendUvarint(key, uint64(first))
-			lists = append(lists, subscribers[members[first].subscription])
-		}
-		if subscriberSets[string(key)] == nil {
-			subscriberSets[string(key)] = &subscriberSet{slices.Sorted(slices.Values(slices.Concat(lists...)))}
-		}
-		a.topics[i] = topicAssignment{
-			subscribers: subscriberSets[string(key)],
-			owners:      slices.Repeat([]int32{unassigned}, int(t.partitions)),
-		}
-		if byID[t.id] = &a.topics[i]; a.hasRacks {
-			a.topics[i].racks = s.catalog.Racks(t.name)
-		}
-	}
-	for i, m := range members {
-		for topic, partitions := range byTopic(m.target, partitionID.id) {
-			if t := byID[topic]; t != nil && m.subscription.has(g.topics.byID[topic]) {
-				t.setPrevious(int32(i), partitions)
-			}
-		}
-	}
-	return a
+	return min(wait, maxAssignmentWait)
 }
 
 // assignorName returns the assignor that most members prefer, or else the first configured one.
@@ -172,25 +155,30 @@ func (g *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 func (g *consumerGroup) reportUnassigned(s *State, m *consumerMember, asked string, p Problem) {
 	name := m.name()
 	s.effects.Rejections = append(s.effects.Rejections, Rejection{
-		Group: g.group.id, Client: displayName(name.Client), Host: name.Host,
-		Asked: asked, Error: "NONE", Reason: RejectGroupFull, Why: p.Cause, Hint: p.Hint,
+		Group:  g.group.id,
+		Client: displayName(name.Client),
+		Host:   name.Host,
+		Asked:  asked,
+		Error:  "NONE",
+		Reason: RejectGroupFull,
+		Why:    p.Cause,
+		Hint:   p.Hint,
 	})
 }
 
 // targetsAreComplete reports whether every partition is in the target of exactly one member, that member subscribes to
 // it, and no target has any other partitions.
 func (g *consumerGroup) targetsAreComplete() bool {
-	seen, partitions := map[partitionID]bool{}, 0
-	for _, t := range g.topics.byID {
-		partitions += int(t.partitions)
-	}
+	seen := map[partitionID]bool{}
 	for _, m := range g.byID {
 		for _, p := range m.target {
-			if t := g.topics.byID[p.topic]; seen[p] || !m.subscription.has(t) || p.index >= t.partitions {
+			topic := g.topics.byID[p.topic]
+			isAssignable := m.subscription.has(topic) && p.index < topic.partitions
+			if !isAssignable || seen[p] {
 				return false
 			}
 			seen[p] = true
 		}
 	}
-	return len(seen) == partitions
+	return len(seen) == g.topics.partitionCount()
 }

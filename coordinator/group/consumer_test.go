@@ -351,7 +351,7 @@ func TestRevokingFromManyTopicsFitsInARecord(t *testing.T) {
 	}
 	all := func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = names }
 	had, _ := c.beat("member=one assignor=range", all)
-	c.w.now = c.w.now.Add(maxAssignmentPause)
+	c.w.now = c.w.now.Add(maxAssignmentWait)
 	c.beat("member=two assignor=range", all)
 	if resp, _ := c.beat("member=one epoch=2", nil); len(assignedIn(resp)) != (len(assignedIn(had))+1)/2 {
 		t.Errorf("the member keeps %d partitions", len(assignedIn(resp)))
@@ -478,7 +478,7 @@ func BenchmarkAssignment(b *testing.B) {
 						join(i)
 					}
 					for b.Loop() {
-						c.w.now = c.w.now.Add(maxAssignmentPause)
+						c.w.now = c.w.now.Add(maxAssignmentWait)
 						join(members)
 						c.beat(fmt.Sprint("epoch=-1 member=m", members), nil)
 					}
@@ -503,7 +503,7 @@ func BenchmarkRefreshTopics(b *testing.B) {
 			c.Tick(c.w.now.Add(fastTopicPollInterval))
 			n := c.groups["g"].machine().(*consumerGroup)
 			for b.Loop() {
-				n.refreshTopics(c.State, true, false)
+				n.pollTopics(c.State)
 			}
 		})
 	}

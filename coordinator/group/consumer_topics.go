@@ -49,7 +49,7 @@ type consumerSubscription struct {
 	names       []string // sorted
 	pattern     string
 	patternHash uint64 // see groupTopic.patternHashes
-	members     int
+	refs        int    // see refSubscription
 }
 
 var noSubscription = newSubscription(nil, "")
@@ -69,8 +69,10 @@ func (sub *consumerSubscription) has(t *groupTopic) bool {
 	if t == nil {
 		return false
 	}
-	_, named := slices.BinarySearch(sub.names, t.name)
-	return named || sub.pattern != "" && slices.Contains(t.patternHashes, sub.patternHash)
+	if _, isNamed := slices.BinarySearch(sub.names, t.name); isNamed {
+		return true
+	}
+	return sub.pattern != "" && slices.Contains(t.patternHashes, sub.patternHash)
 }
 
 // groupTopic is an existing topic that members subscribe to.
@@ -118,43 +120,47 @@ func (gt *groupTopics) set(name string, t *groupTopic) {
 	if old := gt.byName[name]; old != nil && gt.byID[old.id] == old {
 		delete(gt.byID, old.id)
 	}
-	if delete(gt.byName, name); t != nil {
-		gt.byName[name], gt.byID[t.id] = t, t
+
+	if t == nil {
+		delete(gt.byName, name)
+		return
+	}
+	gt.byName[name] = t
+	gt.byID[t.id] = t
+}
+
+// partitionCount returns the number of partitions in all of the group's topics.
+func (gt *groupTopics) partitionCount() int {
+	count := 0
+	for _, topic := range gt.byID {
+		count += int(topic.partitions)
+	}
+	return count
+}
+
+// countSubscription adds (+1) or removes (-1) a distinct subscription. If the group thereby gains or loses a name or a
+// pattern, its topics need a refresh.
+func (gt *groupTopics) countSubscription(sub *consumerSubscription, delta int) {
+	for _, name := range sub.names {
+		changed := addCount(gt.nameRefs, name, delta)
+		gt.resubscribed = gt.resubscribed || changed
+	}
+	if sub.pattern != "" {
+		changed := addCount(gt.patternRefs, sub.pattern, delta)
+		gt.resubscribed = gt.resubscribed || changed
 	}
 }
 
-// refSubscription adds (1) or drops (-1) a member's reference to a subscription, and returns the shared copy.
-func (g *consumerGroup) refSubscription(sub *consumerSubscription, delta int) *consumerSubscription {
-	shared, known := g.subscriptions[sub.key]
-	if !known {
-		shared = &consumerSubscription{
-			key:         sub.key,
-			names:       sub.names,
-			pattern:     sub.pattern,
-			patternHash: sub.patternHash,
-		}
-		g.subscriptions[sub.key] = shared
-	}
-	if shared.members += delta; shared.members == 0 {
-		delete(g.subscriptions, sub.key)
-	} else if known {
-		return shared
-	}
-	gt := &g.topics
-	for _, name := range shared.names {
-		gt.resubscribed = addCount(gt.nameRefs, name, delta) || gt.resubscribed
-	}
-	if shared.pattern != "" {
-		gt.resubscribed = addCount(gt.patternRefs, shared.pattern, delta) || gt.resubscribed
-	}
-	return shared
+// isNewPattern reports whether there is a pattern, and no member uses it yet.
+func (gt *groupTopics) isNewPattern(pattern string) bool {
+	return pattern != "" && gt.patternRefs[pattern] == 0
 }
 
 // checkLimits validates a subscription's pattern and checks the group's limits on topics and patterns.
 func (gt *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
-	if sub.pattern != "" && gt.patternRefs[sub.pattern] == 0 {
-		if rej := checkPattern(sub.pattern); rej != nil {
-			return rej
+	if gt.isNewPattern(sub.pattern) {
+		if rejected := checkPattern(sub.pattern); rejected != nil {
+			return rejected
 		}
 		if len(gt.patternRefs) >= maxPatterns {
 			return rejectf(errMaxSize, "the group would have more than %d distinct patterns", maxPatterns).
@@ -177,94 +183,156 @@ func (gt *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
 // topicPoll handles the timer for a group's next poll of the Catalog.
 type topicPoll struct{ *consumerGroup }
 
-func (d topicPoll) expire(s *State) {
-	gt := &d.topics
-	d.refreshTopics(s, true, false)
-	next := max(topicPollInterval, time.Duration(len(gt.nameRefs)+len(gt.byName))*pollDelayPerTopic)
-	if gt.unresolved && s.now.Before(gt.fastPollUntil) {
-		next = fastTopicPollInterval
-	}
-	s.timers.arm(&gt.pollTimer, s.now, next)
+// expire polls the Catalog, and schedules the next poll.
+func (p topicPoll) expire(s *State) {
+	p.pollTopics(s)
+	s.timers.arm(&p.topics.pollTimer, s.now, p.topics.pollInterval(s.now))
 }
 
-// refreshTopics applies changes in the upstream topics or in the subscriptions. It bumps the group epoch for them,
-// unless the caller has just done so. As in Kafka, a pattern is not resolved during the request that introduces it.
-func (g *consumerGroup) refreshTopics(s *State, resolve, epochBumped bool) {
-	hadExcess := g.topics.matches.truncated
-	changes := g.topics.changes(s.catalog, resolve)
-	if g.topics.matches.truncated && !hadExcess {
-		g.reportExcessTopics(s)
+// pollInterval returns the time until the next poll. It is short while members are waiting for the topics of a new
+// pattern, but only for a while, because the upstream cluster may be down.
+func (gt *groupTopics) pollInterval(now time.Time) time.Duration {
+	if gt.unresolved && now.Before(gt.fastPollUntil) {
+		return fastTopicPollInterval
 	}
-	if !resolve && g.topics.unresolved {
+
+	topicCount := len(gt.nameRefs) + len(gt.byName)
+	return max(topicPollInterval, time.Duration(topicCount)*pollDelayPerTopic)
+}
+
+// pollTopics applies changes in the upstream topics, and bumps the group epoch if there are any.
+func (g *consumerGroup) pollTopics(s *State) {
+	changes := g.refreshTopics(s, resolvePatterns)
+	if len(changes) > 0 {
+		g.bumpEpochForTopics(s)
+		g.putTopics(s, changes)
+	}
+}
+
+// followSubscriptions updates the group's topics if the current request has changed what it subscribes to. It bumps the
+// group epoch for them, unless the request has already moved it on from epochBefore.
+func (g *consumerGroup) followSubscriptions(s *State, epochBefore int32) {
+	if !g.topics.resubscribed {
+		return
+	}
+
+	// As in Kafka, a pattern is not resolved during the request that introduces it, but soon afterwards.
+	changes := g.refreshTopics(s, keepMatches)
+	if g.topics.unresolved {
 		g.topics.fastPollUntil = s.now.Add(fastTopicPollWindow)
 		s.timers.arm(&g.topics.pollTimer, s.now, fastTopicPollInterval)
 	}
 	if len(changes) == 0 {
 		return
 	}
-	if !epochBumped {
-		if g.rebalance != nil || len(g.causes) == 0 { // otherwise a member's new pattern is the cause
-			g.addGroupCause(s, TopicsChanged)
-		}
-		g.bumpEpoch(s)
+
+	if g.epoch == epochBefore {
+		g.bumpEpochForTopics(s)
 	}
 	g.putTopics(s, changes)
+}
+
+// refreshTopics is groupTopics.refresh, with one report when the patterns start to match too many topics.
+func (g *consumerGroup) refreshTopics(s *State, mode patternMode) topicChanges {
+	wasTruncated := g.topics.matches.truncated
+	changes := g.topics.refresh(s.catalog, mode)
+	if g.topics.matches.truncated && !wasTruncated {
+		g.reportExcessTopics(s)
+	}
+	return changes
+}
+
+// bumpEpochForTopics bumps the group epoch because its topics have changed.
+func (g *consumerGroup) bumpEpochForTopics(s *State) {
+	// A cause without a rebalance is a member's new pattern, which has now been resolved and explains the change.
+	isExplained := g.rebalance == nil && len(g.causes) > 0
+	if !isExplained {
+		g.addGroupCause(s, TopicsChanged)
+	}
+	g.bumpEpoch(s)
 }
 
 // dropUnusedTopics drops the topics that only departed members subscribed to. The caller has already bumped the epoch.
 func (g *consumerGroup) dropUnusedTopics(s *State) {
 	if g.topics.resubscribed {
-		g.putTopics(s, g.topics.changes(noCatalog{}, false))
+		g.putTopics(s, g.topics.refresh(noCatalog{}, keepMatches))
 	}
 }
 
-func (g *consumerGroup) putTopics(s *State, changes map[string]*groupTopic) {
+// putTopics applies changes to the group's topics, and writes their records.
+func (g *consumerGroup) putTopics(s *State, changes topicChanges) {
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		g.topics.set(name, changes[name])
 		s.putIfChanged(g.group, keyTopic, name, changes[name].encode())
 	}
 }
 
-// changes returns the new and changed topics, with nil for removed ones. A known topic is left unchanged unless the
-// Catalog is certain about it.
-func (gt *groupTopics) changes(catalog Catalog, resolve bool) (changes map[string]*groupTopic) {
+// topicChanges holds new and changed topics by name, with nil for those that are removed.
+type topicChanges map[string]*groupTopic
+
+// refresh matches the subscriptions against the Catalog, and returns how the group's topics must change. The caller
+// must apply the changes.
+func (gt *groupTopics) refresh(catalog Catalog, mode patternMode) topicChanges {
 	gt.resubscribed = false
-	hashes := gt.matchPatterns(catalog, resolve)
-	change := func(name string, t *groupTopic) {
+	hashes := gt.matchPatterns(catalog, mode)
+
+	// Most polls find no change, and then allocate no map.
+	var changes topicChanges
+	compare := func(name string, latest *groupTopic) {
+		if latest == gt.byName[name] {
+			return
+		}
 		if changes == nil {
-			changes = map[string]*groupTopic{}
+			changes = topicChanges{}
 		}
-		changes[name] = t
+		changes[name] = latest
 	}
-	check := func(name string) {
-		old := gt.byName[name]
-		id, partitions, certain := catalog.Watch(name)
-		// Topics never shrink, so fewer partitions mean that the broker is lagging.
-		if old != nil && (!certain || id == old.id && partitions < old.partitions) {
-			id, partitions = old.id, old.partitions
-		}
-		switch exists := partitions > 0 && id != [16]byte{}; {
-		case !exists && old != nil:
-			change(name, nil)
-		case exists && (old == nil || old.id != id || old.partitions != partitions ||
-			!slices.Equal(old.patternHashes, hashes[name])):
-			change(name, &groupTopic{name, id, partitions, hashes[name]})
-		}
-	}
+
 	for name := range gt.nameRefs {
-		if name != "" && len(name) <= maxTopicNameLength {
-			check(name)
+		isValidName := name != "" && len(name) <= maxTopicNameLength
+		if isValidName {
+			compare(name, gt.latest(catalog, name, hashes[name]))
 		}
 	}
 	for name := range hashes {
-		if gt.nameRefs[name] == 0 {
-			check(name)
+		isNamed := gt.nameRefs[name] > 0
+		if !isNamed {
+			compare(name, gt.latest(catalog, name, hashes[name]))
 		}
 	}
 	for name := range gt.byName {
-		if gt.nameRefs[name] == 0 && hashes[name] == nil {
-			change(name, nil)
+		isSubscribed := gt.nameRefs[name] > 0 || hashes[name] != nil
+		if !isSubscribed {
+			compare(name, nil)
 		}
 	}
 	return changes
+}
+
+// latest returns the current state of a subscribed topic, or nil if it does not exist. If nothing has changed, it
+// returns the stored pointer.
+func (gt *groupTopics) latest(catalog Catalog, name string, patternHashes []uint64) *groupTopic {
+	stored := gt.byName[name]
+	id, partitions, certain := catalog.Watch(name)
+
+	// Neither an outage nor a lagging broker may take partitions from the members. Topics never shrink, so fewer
+	// partitions mean that the broker is lagging.
+	if stored != nil {
+		isLagging := id == stored.id && partitions < stored.partitions
+		if !certain || isLagging {
+			id = stored.id
+			partitions = stored.partitions
+		}
+	}
+
+	exists := partitions > 0 && id != [16]byte{}
+	if !exists {
+		return nil
+	}
+
+	hasSameMetadata := stored != nil && stored.id == id && stored.partitions == partitions
+	if hasSameMetadata && slices.Equal(stored.patternHashes, patternHashes) {
+		return stored
+	}
+	return &groupTopic{name: name, id: id, partitions: partitions, patternHashes: patternHashes}
 }

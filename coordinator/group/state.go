@@ -214,3 +214,10 @@ func utf16Longer(s string, limit int) bool {
 
 func millis(d time.Duration) int32    { return int32(d / time.Millisecond) }
 func duration(ms int32) time.Duration { return time.Duration(ms) * time.Millisecond }
+
+func stringOrEmpty(s *string) string {
+	if s == nil {
+		return ""
+	}
+	return *s
+}

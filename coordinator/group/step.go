@@ -126,6 +126,9 @@ func (s *State) respond(call uint64, resp kmsg.Response) {
 		Reply{Call: call, Response: resp, ReadBarrier: true, AcksEarlier: s.duplicate})
 }
 
+// allowRecentBarrier sets [Reply.Recent] in the response that was emitted last.
+func (s *State) allowRecentBarrier() { s.effects.Replies[len(s.effects.Replies)-1].Recent = true }
+
 // rejectInvalid emits the response to a request that is invalid in any state, and so needs no read barrier.
 func (s *State) rejectInvalid(call uint64, resp kmsg.Response) {
 	s.effects.Replies = append(s.effects.Replies, Reply{Call: call, Response: resp})
