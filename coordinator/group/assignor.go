@@ -37,6 +37,7 @@ func (t *topicAssignment) setPrevious(member int32, partitions []int32) {
 	}
 }
 
+// racksOf returns the racks of a partition's replicas, or nil if they are unknown.
 func (t *topicAssignment) racksOf(partition int) []string {
 	if partition < len(t.racks) {
 		return t.racks[partition]
@@ -48,6 +49,15 @@ func (t *topicAssignment) racksOf(partition int) []string {
 // either side's racks are unknown.
 func (a *assignment) isRackLocal(member int32, replicas []string) bool {
 	return len(replicas) == 0 || a.racks[member] == "" || slices.Contains(replicas, a.racks[member])
+}
+
+// fillUnassigned lets choose pick an owner for each partition that has none. It may return unassigned.
+func fillUnassigned(owners []int32, choose func(partition int) int32) {
+	for partition, owner := range owners {
+		if owner == unassigned {
+			owners[partition] = choose(partition)
+		}
+	}
 }
 
 // allocator hands out partitions round-robin to the members that have quota left.
@@ -86,6 +96,7 @@ func (q *allocator) next(queue []int32) (member int32, rest []int32) {
 	return unassigned, nil
 }
 
+// nextAny picks a member in any rack, or returns unassigned.
 func (q *allocator) nextAny() (member int32) {
 	member, q.all = q.next(q.all)
 	return member

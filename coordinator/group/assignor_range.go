@@ -21,12 +21,17 @@ func assignRange(a *assignment) {
 	}
 	quota := make([]int, len(a.racks))
 	for _, topics := range copartitioned {
-		members, owners := topics[0].subscribers.members, topics[0].owners
+		members := topics[0].subscribers.members
+		owners := topics[0].owners
+
+		// If the partitions do not divide evenly, the first members get one more.
 		for i, m := range members {
 			if quota[m] = len(owners) / len(members); i < len(owners)%len(members) {
 				quota[m]++
 			}
 		}
+
+		// Only the first topic is assigned. Copying the result keeps the others co-partitioned with it.
 		a.assignRanges(owners, members, quota, a.commonRacks(topics))
 		for _, t := range topics[1:] {
 			copy(t.owners, owners)
@@ -42,11 +47,11 @@ func (a *assignment) commonRacks(topics []*topicAssignment) [][]string {
 	}
 	common := make([][]string, len(topics[0].owners))
 	for p := range common {
-		common[p] = slices.DeleteFunc(slices.Clone(topics[0].racksOf(p)), func(rack string) bool {
-			return slices.ContainsFunc(topics[1:], func(t *topicAssignment) bool {
-				return !slices.Contains(t.racksOf(p), rack)
-			})
-		})
+		racks := slices.Clone(topics[0].racksOf(p))
+		for _, other := range topics[1:] {
+			racks = slices.DeleteFunc(racks, func(rack string) bool { return !slices.Contains(other.racksOf(p), rack) })
+		}
+		common[p] = racks
 	}
 	return common
 }
@@ -54,30 +59,28 @@ func (a *assignment) commonRacks(topics []*topicAssignment) [][]string {
 // assignRanges assigns each member its range. A partition with no replica in its member's rack goes to a rack-local
 // member instead, if one has quota left.
 func (a *assignment) assignRanges(owners, members []int32, quota []int, racks [][]string) {
-	ranges := make([]int32, 0, len(owners))
+	rangeOwners := make([]int32, 0, len(owners))
 	for _, m := range members {
 		for range quota[m] {
-			ranges = append(ranges, m)
+			rangeOwners = append(rangeOwners, m)
 		}
 	}
-	if copy(owners, ranges); racks == nil {
+	if racks == nil {
+		copy(owners, rangeOwners)
 		return
 	}
-	q := a.newAllocator(members, quota)
-	for p, m := range ranges {
-		if owners[p] = unassigned; a.isRackLocal(m, racks[p]) {
-			owners[p] = q.take(m)
+
+	allocator := a.newAllocator(members, quota)
+	for p, m := range rangeOwners {
+		if a.isRackLocal(m, racks[p]) {
+			owners[p] = allocator.take(m)
+		} else {
+			owners[p] = unassigned
 		}
 	}
-	for _, choose := range []func(p int) int32{
-		func(p int) int32 { return q.nextInRack(racks[p]) },
-		func(p int) int32 { return q.take(ranges[p]) },
-		func(int) int32 { return q.nextAny() },
-	} {
-		for p := range owners {
-			if owners[p] == unassigned {
-				owners[p] = choose(p)
-			}
-		}
-	}
+
+	// Each pass covers all partitions, so that a worse choice for one never uses up the quota for a better one.
+	fillUnassigned(owners, func(p int) int32 { return allocator.nextInRack(racks[p]) })
+	fillUnassigned(owners, func(p int) int32 { return allocator.take(rangeOwners[p]) })
+	fillUnassigned(owners, func(int) int32 { return allocator.nextAny() })
 }

@@ -16,6 +16,11 @@ func assignUniform(a *assignment) {
 			topics = append(topics, &a.topics[i])
 		}
 	}
+	if len(topics) == 0 {
+		return
+	}
+
+	// A member's load is the number of partitions that it has.
 	load := make([]int, len(a.racks))
 	for _, t := range topics {
 		for _, m := range t.owners {
@@ -24,61 +29,84 @@ func assignUniform(a *assignment) {
 			}
 		}
 	}
-	switch {
-	case len(topics) == 0:
-	case slices.ContainsFunc(topics, func(t *topicAssignment) bool { return t.subscribers != topics[0].subscribers }):
+
+	hasOtherSubscribers := func(t *topicAssignment) bool { return t.subscribers != topics[0].subscribers }
+	if slices.ContainsFunc(topics, hasOtherSubscribers) {
 		a.assignHeterogeneous(topics, load)
-	default:
+	} else {
 		a.assignHomogeneous(topics, load)
 	}
 }
 
 // assignHomogeneous assigns topics that all have the same subscribers (UniformHomogeneousAssignmentBuilder).
 func (a *assignment) assignHomogeneous(topics []*topicAssignment, load []int) {
-	members, partitions := topics[0].subscribers.members, 0
+	members := topics[0].subscribers.members
+	partitions := 0
 	for _, t := range topics {
 		partitions += len(t.owners)
 	}
-	quota, each, extra := make([]int, len(load)), partitions/len(members), partitions%len(members)
-	for _, m := range members { // members that already have more than the minimum get the extras first
-		if quota[m] = each; load[m] > each && extra > 0 {
-			quota[m], extra = each+1, extra-1
-		}
-	}
-	for _, m := range members {
-		if quota[m] == each && extra > 0 {
-			quota[m], extra = each+1, extra-1
-		}
-	}
-	q := a.newAllocator(members, quota)
+	allocator := a.newAllocator(members, evenQuotas(members, partitions, load))
 
-	// Members keep the lowest partitions of every topic, rather than whole topics, because topics differ in traffic.
 	topics = slices.Clone(topics)
 	slices.SortStableFunc(topics, func(a, b *topicAssignment) int { return cmp.Compare(len(b.owners), len(a.owners)) })
 	previous := make([][]int32, len(topics))
 	for i, t := range topics {
 		previous[i] = slices.Clone(t.owners)
 	}
+	a.keepWithinQuota(topics, allocator)
+
+	// The other partitions go to a member in their rack, or else to their previous owner, or else to anyone.
+	for _, t := range topics {
+		fillUnassigned(t.owners, func(p int) int32 { return allocator.nextInRack(t.racksOf(p)) })
+	}
+	for i, t := range topics {
+		fillUnassigned(t.owners, func(p int) int32 { return allocator.take(previous[i][p]) })
+	}
+	for _, t := range topics {
+		fillUnassigned(t.owners, func(int) int32 { return allocator.nextAny() })
+	}
+}
+
+// evenQuotas returns how many partitions each member gets. The quotas differ by at most one.
+func evenQuotas(members []int32, partitions int, load []int) []int {
+	quota := make([]int, len(load))
+	minimum := partitions / len(members)
+	extras := partitions % len(members)
+
+	// Members that already have more than the minimum get the extras first, so that fewer partitions move.
+	for _, m := range members {
+		quota[m] = minimum
+		if extras > 0 && load[m] > minimum {
+			quota[m]++
+			extras--
+		}
+	}
+
+	for _, m := range members {
+		if extras > 0 && quota[m] == minimum {
+			quota[m]++
+			extras--
+		}
+	}
+	return quota
+}
+
+// keepWithinQuota lets the members keep their rack-local partitions as far as their quotas allow, and unassigns the
+// others. The topics must be sorted by size, largest first.
+//
+// Members keep the lowest partitions of every topic, rather than whole topics, because topics differ in traffic.
+func (a *assignment) keepWithinQuota(topics []*topicAssignment, allocator *allocator) {
 	for p := range topics[0].owners {
 		for _, t := range topics {
 			if p >= len(t.owners) {
 				break
 			}
-			if m := t.owners[p]; m != unassigned && (!a.isRackLocal(m, t.racksOf(p)) || q.take(m) == unassigned) {
+
+			owner := t.owners[p]
+			if owner != unassigned && a.isRackLocal(owner, t.racksOf(p)) {
+				t.owners[p] = allocator.take(owner)
+			} else {
 				t.owners[p] = unassigned
-			}
-		}
-	}
-	for _, choose := range []func(topic, p int) int32{
-		func(topic, p int) int32 { return q.nextInRack(topics[topic].racksOf(p)) },
-		func(topic, p int) int32 { return q.take(previous[topic][p]) },
-		func(int, int) int32 { return q.nextAny() },
-	} {
-		for i, t := range topics {
-			for p := range t.owners {
-				if t.owners[p] == unassigned {
-					t.owners[p] = choose(i, p)
-				}
 			}
 		}
 	}
@@ -88,6 +116,7 @@ func (a *assignment) assignHomogeneous(topics []*topicAssignment, load []int) {
 // partitions go to the least loaded subscriber. Partitions are then moved while their owner has at least two more than
 // that subscriber.
 func (a *assignment) assignHeterogeneous(topics []*topicAssignment, load []int) {
+	// Topics with few subscribers have the least choice, so they come first.
 	slices.SortStableFunc(topics, func(a, b *topicAssignment) int {
 		return cmp.Compare(len(a.subscribers.members), len(b.subscribers.members))
 	})
@@ -103,7 +132,8 @@ func (a *assignment) assignHeterogeneous(topics []*topicAssignment, load []int) 
 	for range balanceRounds {
 		moved := false
 		for _, t := range topics {
-			moved = a.balanceTopic(t, load) || moved
+			movedInTopic := a.balanceTopic(t, load)
+			moved = moved || movedInTopic
 		}
 		if !moved {
 			return
@@ -126,44 +156,73 @@ func (a *assignment) leastLoaded(t *topicAssignment, load []int, replicas []stri
 
 // balanceTopic moves partitions of a topic away from its most loaded owners, and reports whether it moved any.
 func (a *assignment) balanceTopic(t *topicAssignment, load []int) (moved bool) {
-	minLoad := load[a.leastLoaded(t, load, nil)]
-	var owners []int32
-	owned := map[int32][]int{}
-	for p, m := range t.owners {
-		if load[m] > minLoad+1 {
-			if owned[m] == nil {
-				owners = append(owners, m)
-			}
-			owned[m] = append(owned[m], p)
-		}
-	}
-	type route struct {
-		from int32
-		rack string
-	}
-	skip := map[route]int{} // how many of an owner's leading partitions are known to have no replica in the rack
-	for len(owners) > 0 {
-		from := slices.MaxFunc(owners, func(a, b int32) int { return cmp.Compare(load[a], load[b]) })
+	donors := a.findDonors(t, load)
+	for len(donors) > 0 {
+		from := slices.MaxFunc(donors, func(a, b *donor) int { return cmp.Compare(load[a.member], load[b.member]) })
 		to := a.leastLoaded(t, load, nil)
-		if load[from] <= load[to]+1 {
+
+		// With a difference of one, a move would only swap the two loads.
+		if load[from.member] <= load[to]+1 {
 			break
 		}
-		list := owned[from]
-		last := len(list) - 1
-		if !a.isRackLocal(to, t.racksOf(list[last])) {
-			r := route{from, a.racks[to]}
-			i := min(skip[r], last)
-			for i < last && !a.isRackLocal(to, t.racksOf(list[i])) {
-				i++
-			}
-			list[i], list[last], skip[r] = list[last], list[i], i
-		}
-		t.owners[list[last]], owned[from], moved = to, list[:last], true
-		load[from]--
+
+		partition := from.give(a.racks[to], func(p int) bool { return a.isRackLocal(to, t.racksOf(p)) })
+		t.owners[partition] = to
+		load[from.member]--
 		load[to]++
-		if last == 0 {
-			owners = slices.DeleteFunc(owners, func(m int32) bool { return m == from })
+		moved = true
+
+		if len(from.partitions) == 0 {
+			donors = slices.DeleteFunc(donors, func(d *donor) bool { return d == from })
 		}
 	}
 	return moved
+}
+
+// donor is a member that has too many partitions, with those that it has in one topic.
+type donor struct {
+	member     int32
+	partitions []int
+	// searched is, by rack, how many of the leading partitions are known to have no replica there. Without it, moving
+	// partitions to a rack that has no replicas would take quadratic time.
+	searched map[string]int
+}
+
+// findDonors returns the owners in a topic that have at least two partitions more than its least loaded subscriber.
+func (a *assignment) findDonors(t *topicAssignment, load []int) (donors []*donor) {
+	minLoad := load[a.leastLoaded(t, load, nil)]
+	byMember := map[int32]*donor{}
+	for p, owner := range t.owners {
+		if load[owner] <= minLoad+1 {
+			continue
+		}
+
+		d := byMember[owner]
+		if d == nil {
+			d = &donor{member: owner, searched: map[string]int{}}
+			byMember[owner] = d
+			donors = append(donors, d)
+		}
+		d.partitions = append(d.partitions, p)
+	}
+	return donors
+}
+
+// give removes and returns a partition for a member in the given rack. It prefers one that is local to that rack, and
+// otherwise takes the last.
+func (d *donor) give(rack string, isLocal func(partition int) bool) int {
+	last := len(d.partitions) - 1
+	chosen := last
+	if !isLocal(d.partitions[last]) {
+		chosen = min(d.searched[rack], last)
+		for chosen < last && !isLocal(d.partitions[chosen]) {
+			chosen++
+		}
+		d.searched[rack] = chosen
+	}
+
+	partition := d.partitions[chosen]
+	d.partitions[chosen] = d.partitions[last]
+	d.partitions = d.partitions[:last]
+	return partition
 }
