@@ -27,9 +27,12 @@ func (s *State) CheckMember(req kmsg.Request, topics Topics) int16 {
 // validateTxnCommit follows OffsetMetadataManager.validateOffsetCommit for transactions.
 func (s *State) validateTxnCommit(req *kmsg.TxnOffsetCommitRequest, topics Topics) int16 {
 	g := s.groups[req.Group]
+
+	// Producers before KIP-447 name no member.
+	isAnonymous := req.MemberID == "" && req.InstanceID == nil
 	switch {
-	case req.Generation < 0 && (req.MemberID == "" && req.InstanceID == nil || g.machine().info().empty):
-		return 0 // producers before KIP-447 name no member
+	case req.Generation < 0 && (isAnonymous || g.machine().info().empty):
+		return 0
 	case g == nil || !g.exists():
 		return errGroupNotFound
 	}

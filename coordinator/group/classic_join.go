@@ -37,10 +37,13 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 	case j.sessionTimeout < s.cfg.MinSessionTimeout || j.sessionTimeout > s.cfg.MaxSessionTimeout:
 		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidSession))
 		return
-	case !j.readProtocols():
+	case j.hasOverlongName():
 		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidRequest))
 		return
-	case s.controls[req.Group].refusesJoin(j):
+	}
+
+	j.readProtocols()
+	if s.controls[req.Group].refusesJoin(j) {
 		s.failJoin(j.call, req.MemberID, errLoading)
 		return
 	}
@@ -80,23 +83,34 @@ func (c *classicGroup) join(s *State, j *joinRequest) {
 	}
 }
 
-// readProtocols copies the protocols out of the request. It returns false if a string is too long for a record.
+// readProtocols copies the protocols out of the request.
 //
 // Unlike Kafka: if a protocol is listed twice, the first entry wins. In Kafka the member waits forever and the group
 // becomes unusable (ClassicGroup.candidateProtocols).
-func (j *joinRequest) readProtocols() bool {
-	const maxIDPrefix = maxStringBytes - memberIDSuffixBytes
-	ok := len(j.Group) <= maxStringBytes && len(j.ProtocolType) <= maxStringBytes && len(j.client.ID) < maxIDPrefix &&
-		(j.InstanceID == nil || len(*j.InstanceID) < maxIDPrefix)
+func (j *joinRequest) readProtocols() {
 	seen := make(map[string]bool, len(j.Protocols))
 	for _, p := range j.Protocols {
-		ok = ok && len(p.Name) <= maxStringBytes
 		if !seen[p.Name] {
 			seen[p.Name] = true
 			j.protocols = append(j.protocols, protocol{p.Name, bytes.Clone(p.Metadata)})
 		}
 	}
-	return ok
+}
+
+// hasOverlongName reports whether a string in the request is too long to be encoded in a record.
+func (j *joinRequest) hasOverlongName() bool {
+	// A member id starts with the client id or the instance id.
+	const maxIDPrefix = maxStringBytes - memberIDSuffixBytes
+	if len(j.client.ID) >= maxIDPrefix || len(stringOrEmpty(j.InstanceID)) >= maxIDPrefix {
+		return true
+	}
+
+	for _, p := range j.Protocols {
+		if len(p.Name) > maxStringBytes {
+			return true
+		}
+	}
+	return len(j.Group) > maxStringBytes || len(j.ProtocolType) > maxStringBytes
 }
 
 func (j *joinRequest) requestID() requestID { return requestID{j.client.Session, j.client.Ordinal} }
@@ -116,7 +130,8 @@ func (s *State) acceptsMember(c *classicGroup, id string) bool {
 	switch c.state {
 	case preparingRebalance:
 		// Count only the members that have rejoined, so that an oversized group sheds the last ones to join.
-		return m != nil && m.join.isParked() || c.awaitingJoin < s.cfg.MaxSize
+		hasRejoined := m != nil && m.join.isParked()
+		return hasRejoined || c.awaitingJoin < s.cfg.MaxSize
 	case completingRebalance, stable:
 		return m != nil || len(c.members) < s.cfg.MaxSize
 	default:

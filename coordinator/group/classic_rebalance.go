@@ -148,7 +148,7 @@ func (s *State) completeJoin(c *classicGroup) {
 	// Unlike Kafka: the round is replicated before the members get their responses, so that the rebalance resumes after
 	// a failover and no generation is issued twice.
 	s.putRound(c)
-	s.deleteRecord(c.group, keyDeparted) // superseded by the new round
+	s.deleteRecord(c.group, keyDeparted)
 	for _, m := range c.members {
 		s.completeParkedJoin(c, m, s.joinResponse(c, m, m.join.version))
 		s.resetSession(m)
@@ -196,7 +196,13 @@ func (p syncPhase) expire(s *State) {
 // and its first join has timed out.
 func (m *member) expire(s *State) {
 	c := m.group
-	if !m.isNew && (m.join.isParked() || m.sync.isParked()) || s.promoteSuccessor(c, m) {
+	isWaiting := m.join.isParked() || m.sync.isParked()
+	if isWaiting && !m.isNew {
+		return
+	}
+
+	promoted := s.promoteSuccessor(c, m)
+	if promoted {
 		return
 	}
 	why, timeout := SessionExpired, m.sessionTimeout

@@ -68,7 +68,8 @@ func encodeEmptyGroup(since int64) []byte {
 // so that a rejoin after a failover can be compared with them. If that is too large it holds only the selected
 // protocol, and if that is still too large, the metadata is packed.
 func encodeRound(c *classicGroup) []byte {
-	size, chosenOnly, packSeparately := c.size.nameBytes+c.size.totalMetadata, false, false
+	var chosenOnly, packSeparately bool
+	size := c.size.nameBytes + c.size.totalMetadata
 	if size > maxRoundBytes {
 		size, chosenOnly = c.size.nameBytes+c.selectedMetadataSize(), true
 	}

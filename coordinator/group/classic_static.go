@@ -44,9 +44,12 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 
 	switch c.state {
 	case stable:
-		if c.selectProtocol() != c.protocolName() || c.leader == m.id && j.Version >= 9 && c.hasUnknownMetadata() {
+		// From version 9, a restarted leader is sent the metadata of all members, which only a rebalance can restore.
+		leaderLacksMetadata := c.leader == m.id && j.Version >= 9 && c.hasUnknownMetadata()
+		protocolChanges := c.selectProtocol() != c.protocolName()
+		if protocolChanges || leaderLacksMetadata {
 			c.addCause(s, StaticReplaced, &m.identity, 0, j.Reason)
-			s.rebalanceOrComplete(c) // the selected protocol would change, or the leader needs all metadata
+			s.rebalanceOrComplete(c)
 			return
 		}
 		s.putRound(c)

@@ -10,21 +10,25 @@
 // Kafka's rules:
 //
 //	classic groups   classic, classic_{describe,join,offsets,rebalance,static,sync}
-//	consumer groups  consumer, consumer_{classic,config,describe,handover,heartbeat,migrate,offsets,reconcile,target}
-//	assignors        assignor, assignor_{range,uniform}
+//	consumer groups  consumer, consumer_{epochs,index,member,partitions,profile}: the state
+//	                 consumer_{classic,config,describe,heartbeat,offsets,validate}: the requests
+//	                 consumer_{downgrade,reconcile,target,upgrade}: rebalances and changes of type
+//	assignors        assignor, assignor_{input,range,uniform}
 //	all groups       offsets, fetch, expiry, groups, checkmember
 //
 // Our rules:
 //
 //	restarts and retries  restart, resume, silence, session, consumer_delivery
-//	seeks and pauses      control, control_events, pause, pause_removal, seek, seek_guard
+//	seeks and pauses      control, control_{command,events,members,record}
+//	                      pause, pause_{removal,rules}, seek, seek_{guard,progress,revocation}
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
-//	ownership             edit, base, start
-//	diagnostics           activity, cause, classic_cause, commithistory, describe, overview, rejection
+//	ownership             edit, base, start, consumer_handover
+//	diagnostics           activity, cause, classic_cause, commithistory, departures, describe, jumps, overview,
+//	                      rejection
 //
 // Plumbing:
 //
-//	state machine    state, step, apply, types, grouptype, errors, requesttopics, size
+//	state machine    state, step, apply, types, grouptype, errors, leavereason, requesttopics, size
 //	record formats   record, recordtypes, classic_record, consumer_record, public
 //	data structures  sorted, timer, classic_metadata
 //
@@ -85,7 +89,7 @@
 //
 // This is Kafka's ConsumerGroup (KIP-848). There are no phases; each heartbeat advances its own member:
 //
-//  1. A change in members, subscriptions or topics bumps the group epoch (consumer_heartbeat.go, consumer_topics.go).
+//  1. A change in members, subscriptions or topics bumps the group epoch (consumer_profile.go, consumer_topics.go).
 //  2. An assignor computes the target assignment for that epoch (consumer_target.go, assignor*.go).
 //  3. A member revokes the partitions that are not in its target, and moves to the new epoch (consumer_reconcile.go).
 //  4. The member gets each partition of its target once the previous owner has revoked it.
@@ -94,7 +98,7 @@
 // [Catalog], and the group stores its own copy.
 //
 // A consumer group can include classic members (consumer_classic.go). The first KIP-848 heartbeat upgrades a classic
-// group, which is downgraded again when only classic members remain (consumer_migrate.go).
+// group (consumer_upgrade.go), which is downgraded again when only classic members remain (consumer_downgrade.go).
 //
 // # Retries
 //
@@ -113,7 +117,14 @@
 // # Seeks and pauses
 //
 // An operator's command ([Editor.Run]) withholds partitions from a running group, to pause them (pause.go) or to move
-// their offsets (seek.go, seek_guard.go). Its state is one more record of the group (control.go).
+// their offsets (seek.go). Its state is one more record of the group (control.go). In each partition, a seek passes
+// through these phases (seek_progress.go):
+//
+//	          no member has             its owner              and commits
+//	          a position left           fetches the offset     a higher one
+//	Withheld ────────────────► Written ──────────────► Fetched ───────────► Committed
+//
+// It ends as Ignored instead if the owner keeps its old position, and as Replaced if a client outside the group commits.
 //
 // # Diagnostics
 //

@@ -346,7 +346,8 @@ func (e Editor) Touch(id, member string) {
 // cluster or topic id, as earlier versions wrote them, are stamped with the first.
 func (e Editor) StampCluster(id, from, to string) {
 	s, fromHash, toHash := e.s, api.HashClusterID(from), api.HashClusterID(to)
-	if s.snapshots == nil || fromHash == 0 || toHash == 0 || fromHash == toHash || s.groups[id] == nil {
+	clusterChanged := fromHash != 0 && toHash != 0 && fromHash != toHash
+	if !clusterChanged || s.snapshots == nil || s.groups[id] == nil {
 		return
 	}
 	topics, _ := s.GroupTopics(id)
@@ -368,8 +369,10 @@ type Deletion struct {
 // precede the tombstones.
 func (s *State) SetDeleteHook(hook func(time.Time, Editor, Deletion)) { s.deleteHook = hook }
 
-func (s *State) beforeDelete(g *group, whole bool) {
+// beforeDelete calls the delete hook, if there is one. It fills in Expired.
+func (s *State) beforeDelete(deletion Deletion) {
 	if s.deleteHook != nil {
-		s.deleteHook(s.now, Editor{s}, Deletion{Group: g.id, Whole: whole, Expired: s.sweep.expiring})
+		deletion.Expired = s.sweep.expiring
+		s.deleteHook(s.now, Editor{s}, deletion)
 	}
 }

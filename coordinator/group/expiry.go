@@ -132,8 +132,7 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 		// Unlike Kafka: any use of the group counts, so offsets that are read but rarely committed do not expire.
 		// A commit or import after the group became empty also restarts the retention period.
 		// After a clean stop has released the group, fetches do not count until its next join or commit.
-		if expired := o.expiresAt != -1 && now >= o.expiresAt ||
-			o.expiresAt == -1 && now-max(o.committedAt, base, lastUsed) >= retention; ok && expired {
+		if ok && o.isExpired(now, max(base, lastUsed), retention) {
 			keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
 		}
 	}
@@ -141,6 +140,15 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 		s.deleteOffset(g, key)
 	}
 	return checked, finished
+}
+
+// isExpired reports whether an offset has passed its own expiry time or, if it has none, its retention period. That
+// starts with the commit, but not before earliestStart. All values are in milliseconds.
+func (c *committedOffset) isExpired(now, earliestStart, retention int64) bool {
+	if c.expiresAt != -1 {
+		return now >= c.expiresAt
+	}
+	return now-max(c.committedAt, earliestStart) >= retention
 }
 
 // lastUsed returns the time of the group's last known use, in Unix milliseconds. The stored time is coarse, so after a

@@ -25,22 +25,20 @@ func (s *State) ListEntry(id string, req *kmsg.ListGroupsRequest) (entry kmsg.Li
 	if g == nil || !g.exists() {
 		return entry, false
 	}
-	wanted := func(filter []string, value string, trim bool) bool {
-		return len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool {
-			if trim {
-				f = strings.TrimSpace(f)
-			}
-			return strings.EqualFold(f, value)
-		})
-	}
-	f := g.machine().info()
+
+	info := g.machine().info()
 	entry = kmsg.ListGroupsResponseGroup{
 		Group:        id,
-		ProtocolType: f.protocolType,
-		GroupState:   f.state,
-		GroupType:    f.groupType,
+		ProtocolType: info.protocolType,
+		GroupState:   info.state,
+		GroupType:    info.groupType,
 	}
-	return entry, wanted(req.StatesFilter, entry.GroupState, true) && wanted(req.TypesFilter, entry.GroupType, false)
+
+	namesState := func(name string) bool { return strings.EqualFold(strings.TrimSpace(name), info.state) }
+	namesType := func(name string) bool { return strings.EqualFold(name, info.groupType) }
+	stateMatches := len(req.StatesFilter) == 0 || slices.ContainsFunc(req.StatesFilter, namesState)
+	typeMatches := len(req.TypesFilter) == 0 || slices.ContainsFunc(req.TypesFilter, namesType)
+	return entry, stateMatches && typeMatches
 }
 
 // deleteGroups handles DeleteGroups (GroupCoordinatorShard.deleteGroups). Only Empty groups can be deleted, and their
@@ -79,7 +77,7 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 
 // deleteGroup emits tombstones for an Empty group and all of its offsets.
 func (s *State) deleteGroup(g *group) {
-	s.beforeDelete(g, false)
+	s.beforeDelete(Deletion{Group: g.id})
 	var keys [][]byte
 	for t, p := range g.allOffsets() {
 		keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
@@ -101,7 +99,7 @@ func (s *State) deleteEmptyGroup(g *group) {
 
 // deleteGroupRecords stops the group's state machine and deletes its records, other than offsets.
 func (s *State) deleteGroupRecords(g *group) {
-	s.beforeDelete(g, true)
+	s.beforeDelete(Deletion{Group: g.id, Whole: true})
 	s.deleteControl(g.id)
 	if g.runtime != nil {
 		g.runtime.impl.stop(s)

@@ -74,14 +74,22 @@ func (t incarnation) replaces(c *committedOffset, partition int32) bool {
 	case log.First.Offset == c.firstRecord.Offset && log.First.Timestamp >= 0 && c.firstRecord.Timestamp >= 0:
 		// The same record also means the same log under a new cluster id, which Redpanda lets an operator set.
 		return log.First.Timestamp != c.firstRecord.Timestamp
-	case log.End < c.offset &&
-		(log.End < c.firstRecord.Offset || log.End == c.firstRecord.Offset && c.firstRecord.Timestamp >= 0):
-		return true // the log ends before its former first record
+	case log.End < c.offset && endsBefore(log, c.firstRecord):
+		return true
 	case log.First.Offset < c.firstRecord.Offset && log.First.Timestamp > max(c.firstRecord.Timestamp, c.committedAt):
 		// A new leader may still have records that the old one had deleted, but they are older than the commit.
 		return true
 	}
 	return otherCluster
+}
+
+// endsBefore reports whether a log ends before what was once its first record.
+func endsBefore(log *api.LogBounds, first api.FirstRecord) bool {
+	// Without a timestamp there may have been no record at that offset, so the same log can still end there.
+	if first.Timestamp < 0 {
+		return log.End < first.Offset
+	}
+	return log.End <= first.Offset
 }
 
 // StaleTopics returns those of the topics whose snapshot was requested before the given time.
@@ -143,7 +151,9 @@ func (s *State) noteUnverified(id, name string, t incarnation) {
 		s.unverified[name] = u
 	}
 	u.lastCommitByGroup[id] = now
-	if s.in.AcceptUnknownTopics || t.snapshot != nil && t.snapshot.ID != t.id {
+
+	contradictsSnapshot := t.snapshot != nil && t.snapshot.ID != t.id
+	if s.in.AcceptUnknownTopics || contradictsSnapshot {
 		u.lastUnchecked = now
 	}
 }
@@ -191,33 +201,51 @@ func (e Editor) Verify(refreshed []string) {
 
 // sameStamps reports whether two snapshots of a topic stamp offsets alike.
 func sameStamps(a, b *api.TopicSnapshot) bool {
-	sameFirst := func(x, y *api.LogBounds) bool { return x == y || x != nil && y != nil && x.First == y.First }
+	sameFirst := func(x, y *api.LogBounds) bool {
+		if x == nil || y == nil {
+			return x == y
+		}
+		return x.First == y.First
+	}
 	return a != nil && a.ID == b.ID && a.Cluster == b.Cluster && slices.EqualFunc(a.Logs, b.Logs, sameFirst)
 }
 
 // restamp updates the stamp of an unverified offset, and reports whether it did.
 func (t incarnation) restamp(c *committedOffset, partition int32) bool {
-	unconfirmed := c.topicID != [16]byte{} && c.idConfirmedAt < c.committedAt
 	log := t.snapshot.Log(partition)
-	if t.replaces(c, partition) || unconfirmed && c.topicID != t.id {
+	unconfirmed := c.topicID != [16]byte{} && c.idConfirmedAt < c.committedAt
+	hasOtherUnconfirmedID := unconfirmed && c.topicID != t.id
+	wasRecreated := t.replaces(c, partition) || hasOtherUnconfirmedID
+
+	switch {
+	case wasRecreated && !t.existedAt(c, log) && c.offset > 0:
 		// The topic was recreated at about the time of the commit. If the order is unclear, assume that the commit came
 		// first: records may then be consumed twice, but none are skipped.
-		if !t.existedAt(c, log) && c.offset > 0 {
-			c.idConfirmedAt = c.committedAt
-			return unconfirmed && log != nil
-		}
-	} else {
-		lacksID := t.id != c.topicID && t.id != [16]byte{}
-		neverWritten := c.firstRecord == api.FirstRecord{Timestamp: -1}
-		lacksFirst := t.id == [16]byte{} && log != nil &&
-			(!c.hasFirstRecord || neverWritten && log.First.Timestamp >= 0)
-		if !unconfirmed && !lacksID && !lacksFirst {
-			return false
-		}
+		c.idConfirmedAt = c.committedAt
+		return unconfirmed && log != nil
+
+	case wasRecreated, unconfirmed, t.completesStamp(c, log):
+		t.stamp(c, partition)
+		c.idConfirmedAt = c.committedAt
+		return true
 	}
-	t.stamp(c, partition)
-	c.idConfirmedAt = c.committedAt
-	return true
+	return false
+}
+
+// completesStamp reports whether the incarnation has a topic id or a first record that an offset's stamp lacks. log may
+// be nil.
+func (t incarnation) completesStamp(c *committedOffset, log *api.LogBounds) bool {
+	switch {
+	case t.id != [16]byte{}:
+		return t.id != c.topicID
+	case log == nil:
+		return false
+	case !c.hasFirstRecord:
+		return true
+	}
+
+	wasNeverWritten := c.firstRecord == api.FirstRecord{Timestamp: -1}
+	return wasNeverWritten && log.First.Timestamp >= 0
 }
 
 // existedAt reports whether this incarnation already existed at the time of the commit. log may be nil.

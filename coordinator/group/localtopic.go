@@ -155,7 +155,7 @@ func MergeLocal(relayed, local kmsg.Response) kmsg.Response {
 // for the upstream cluster.
 func (s *State) deleteOffset(g *group, key []byte) {
 	if k, _ := parseKey(key); !s.isLocalTopic(string(k.topic)) {
-		s.beforeDelete(g, false)
+		s.beforeDelete(Deletion{Group: g.id})
 	}
 	s.put(g.partition, key, nil)
 }

@@ -99,8 +99,9 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, 0, len(req.Topics))
 	var buf [4]resolvedTopic
 	topics := buf[:0]
-	valid, rejected, empty := 0, false, false
-	byID := (*group)(nil)
+	var valid int
+	var rejected, empty bool
+	var byID *group
 	if req.Version >= 10 {
 		byID = s.groups[req.Group]
 	}
@@ -148,14 +149,14 @@ func (s *State) commitValid(
 		code = s.validateCommit(req)
 	}
 	if !s.duplicate && code == 0 {
-		s.reserveRecords(valid + 2) // plus the session record and one eviction
+		// The two others are the session's record and the eviction of an old session.
+		s.reserveRecords(valid + 2)
 	}
+
 	now := s.now.UnixMilli()
-	expires := int64(-1)
-	if req.Version <= 4 && req.RetentionTimeMillis != -1 {
-		expires = now + req.RetentionTimeMillis
-	}
-	partition, stored := privatePartition, uint32(0) // the partition is computed on first use
+	expires := requestedExpiry(req, now)
+	partition := privatePartition // until the first offset needs the group's own
+	stored := uint32(0)
 	control := s.controls[req.Group]
 	for i := range req.Topics {
 		topic, before := s.incarnation(topics[i].name, topics[i].id), stored
@@ -170,9 +171,15 @@ func (s *State) commitValid(
 			case p.Metadata != nil && utf16Longer(*p.Metadata, s.cfg.OffsetMetadataMaxSize):
 				rp.ErrorCode = errMetadataTooLarge
 				continue
-			case s.duplicate, control != nil && !control.admitCommit(s, req.MemberID, topics[i].name, p):
+			case s.duplicate:
 				continue
+			case control != nil:
+				admitted := control.admitCommit(s, req.MemberID, topics[i].name, p)
+				if !admitted {
+					continue
+				}
 			}
+
 			c := committedOffset{offset: p.Offset, leaderEpoch: -1, committedAt: now, expiresAt: expires}
 			topic.stamp(&c, p.Partition)
 			if req.Version >= 6 {
@@ -184,6 +191,7 @@ func (s *State) commitValid(
 			if topics[i].confirmed {
 				c.idConfirmedAt = now
 			}
+
 			if partition == privatePartition {
 				partition = s.partitionOf(req.Group)
 			}
@@ -196,14 +204,33 @@ func (s *State) commitValid(
 			s.noteUnverified(req.Group, topics[i].name, topic)
 		}
 	}
-	if g := s.groups[req.Group]; g != nil {
-		g.commitCount += stored
-		if stored > 0 {
-			g.machine().committed(s, req.MemberID)
-		}
-		s.dropIfUnused(g) // nothing was stored for a new group
-	}
+
+	s.countCommit(req, stored)
 	s.recordSession(&in.Client)
+}
+
+// requestedExpiry returns when a commit's offsets expire, in Unix milliseconds, or -1 if the retention period applies.
+func requestedExpiry(req *kmsg.OffsetCommitRequest, now int64) int64 {
+	if req.Version <= 4 && req.RetentionTimeMillis != -1 {
+		return now + req.RetentionTimeMillis
+	}
+	return -1
+}
+
+// countCommit records for reports how many offsets a request has stored.
+func (s *State) countCommit(req *kmsg.OffsetCommitRequest, stored uint32) {
+	g := s.groups[req.Group]
+	if g == nil {
+		return
+	}
+
+	g.commitCount += stored
+	if stored > 0 {
+		g.machine().committed(s, req.MemberID)
+	}
+
+	// validateCommit may have created an entry for a group that has then stored nothing.
+	s.dropIfUnused(g)
 }
 
 // partitionOf is like PartitionOf, but uses the cached value if the group has an entry.

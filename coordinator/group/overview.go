@@ -49,8 +49,8 @@ type Walk struct {
 
 // Walk returns an iterator over all groups.
 func (s *State) Walk() *Walk {
-	groups, homes := reflect.ValueOf(s.groups).MapRange(), reflect.ValueOf(s.table(OwnerRecord)).MapRange()
-	w := &Walk{state: s, iterators: []*reflect.MapIter{groups, homes}}
+	groups, owners := reflect.ValueOf(s.groups).MapRange(), reflect.ValueOf(s.table(OwnerRecord)).MapRange()
+	w := &Walk{state: s, iterators: []*reflect.MapIter{groups, owners}}
 	w.idValue = reflect.ValueOf(&w.id).Elem()
 	return w
 }

@@ -23,7 +23,8 @@ type closedSessions struct{ newer, older map[Session]bool }
 // SessionClosed records that a client has closed a connection that it used as a group member.
 func (s *State) SessionClosed(id Session) {
 	if c := &s.closedSessions; len(c.newer) >= maxClosedSessions || c.newer == nil {
-		c.newer, c.older = map[Session]bool{}, c.newer
+		c.older = c.newer
+		c.newer = map[Session]bool{}
 	}
 	s.closedSessions.newer[id] = true
 }

@@ -61,21 +61,35 @@ func (c *classicGroup) unchangedSinceRestart(s *State) bool {
 // mayResume reports whether a join follows a restart of its sidecar and changes nothing about m.
 func (s *State) mayResume(c *classicGroup, m *member, j *joinRequest) bool {
 	started := j.client.Session.started()
-	if !c.unchangedSinceRestart(s) || started == m.noResumeFor ||
-		s.now.Sub(time.UnixMilli(started)).Abs() > m.sessionTimeout {
+	restartIsRecent := s.now.Sub(time.UnixMilli(started)).Abs() <= m.sessionTimeout
+	if !restartIsRecent || !c.unchangedSinceRestart(s) {
 		return false
 	}
-	forced := quirks.ForcesRebalance(stringOrEmpty(j.Reason))
-	sameSettings := m.sessionTimeout == j.sessionTimeout && m.rebalanceTimeout == j.rebalanceTimeout &&
-		slices.EqualFunc(m.protocols, j.protocols, func(a, b protocol) bool { return a.name == b.name })
-	claimsMore := (&member{protocols: j.protocols, assignment: m.assignment}).isRevoking()
-	return !forced && sameSettings && !claimsMore && c.hasSameSubscription(m, j.protocols) && s.mayKeepPlace(c, m)
+
+	wantsRebalance := started == m.noResumeFor || quirks.ForcesRebalance(stringOrEmpty(j.Reason))
+	if wantsRebalance {
+		return false
+	}
+
+	sameTimeouts := m.sessionTimeout == j.sessionTimeout && m.rebalanceTimeout == j.rebalanceTimeout
+	sameAssignors := slices.EqualFunc(m.protocols, j.protocols, func(a, b protocol) bool { return a.name == b.name })
+	if !sameTimeouts || !sameAssignors || !c.hasSameSubscription(m, j.protocols) {
+		return false
+	}
+
+	afterJoin := &member{protocols: j.protocols, assignment: m.assignment}
+	return !afterJoin.isRevoking() && s.mayKeepPlace(c, m)
 }
 
 // mayKeepPlace reports whether the member's assignment is final, and the group can do without a rebalance.
 func (s *State) mayKeepPlace(c *classicGroup, m *member) bool {
-	return c.hasPlainAssignment() && !m.isRevoking() && !s.controls[c.group.id].isBusy() &&
-		(c.leader != m.id || !c.hasUnknownMetadata())
+	isFinal := c.hasPlainAssignment() && !m.isRevoking() && !s.controls[c.group.id].isBusy()
+	if !isFinal {
+		return false
+	}
+
+	// The leader's response must have the metadata of all members.
+	return c.leader != m.id || !c.hasUnknownMetadata()
 }
 
 // changesPartitions reports whether the assignment of a leader that has resumed covers different partitions than the
@@ -112,17 +126,26 @@ func (s *State) awaitPredecessor(c *classicGroup, m *member, j *joinRequest) boo
 		return false
 	}
 	for _, old := range c.members {
-		n := len(old.connections) // 0 if it has not been heard from since the failover
-		silent := n == 0 ||
-			old.sender.via == j.client.Via && old.connections[n-1].session.started() != j.client.Session.started()
+		isCandidate := old.successor == nil && s.isSameClient(&old.identity) && old.isSilentSinceRestart(j.client)
 		expiresInTime := !old.sessionTimer.at.After(s.now.Add(j.rebalanceTimeout))
-		if silent && expiresInTime && old.successor == nil && s.isSameClient(&old.identity) && s.mayResume(c, old, j) {
+		if isCandidate && expiresInTime && s.mayResume(c, old, j) {
 			m.recordRequest(s)
 			old.successor = &successor{m, j.call}
 			return true
 		}
 	}
 	return false
+}
+
+// isSilentSinceRestart reports whether a member's last request came through the client's sidecar before that restarted.
+// A member that has not been heard from since the failover also counts as silent.
+func (p *connectionHistory) isSilentSinceRestart(client *Client) bool {
+	if len(p.connections) == 0 {
+		return true
+	}
+
+	last := p.connections[len(p.connections)-1]
+	return p.sender.via == client.Via && last.session.started() != client.Session.started()
 }
 
 // promoteSuccessor gives the place of an expired member to its successor, and reports whether it could.

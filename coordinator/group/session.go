@@ -98,10 +98,10 @@ func (t *sessionTable) swap(id Session, value []byte) (previous []byte) {
 }
 
 // checkDuplicate looks up a request in its session's record. The first result is true if the request has already
-// emitted its records and only the response was lost. superseded is true if a later request has emitted records and
+// emitted its records and only the response was lost. overtaken is true if a later request has emitted records and
 // this one has not. Requests are processed in order, so this one was rejected, and executing it now would undo newer
 // changes.
-func (s *State) checkDuplicate(c *Client) (duplicate, superseded bool) {
+func (s *State) checkDuplicate(c *Client) (duplicate, overtaken bool) {
 	e := s.sessions.byID[c.Session]
 	if e == nil || c.Ordinal == 0 {
 		return false, false

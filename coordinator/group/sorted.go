@@ -79,7 +79,10 @@ func (l *sortedList[K, T]) from(first K) iter.Seq[*T] {
 		if l.long != nil {
 			l.long.AscendGreaterOrEqual(treeItem[K, T]{key: first}, func(i treeItem[K, T]) bool { return yield(i.element) })
 		}
-		for i, _ := l.search(first); i < len(l.short) && yield(&l.short[i]); i++ {
+		for i, _ := l.search(first); i < len(l.short); i++ {
+			if !yield(&l.short[i]) {
+				return
+			}
 		}
 	}
 }

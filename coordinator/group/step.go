@@ -15,8 +15,9 @@ func (s *State) Step(now time.Time, in Input) Effects {
 	s.begin(now)
 	s.in = in // &in would escape to the heap through the interface calls
 	if api.TraitsOf(in.Request).Deduplicated {
-		superseded := false
-		if s.duplicate, superseded = s.checkDuplicate(&in.Client); superseded {
+		duplicate, overtaken := s.checkDuplicate(&in.Client)
+		s.duplicate = duplicate
+		if overtaken {
 			// The original error is no longer known. The client's next request will get it.
 			s.respond(in.Call, api.ErrorResponse(in.Request, errNotAvailable))
 			return s.finish()
@@ -51,8 +52,8 @@ func (s *State) Step(now time.Time, in Input) Effects {
 func (s *State) MayWrite(in *Input) bool {
 	traits := api.TraitsOf(in.Request)
 	if traits.Deduplicated {
-		duplicate, superseded := s.checkDuplicate(&in.Client)
-		return !duplicate && !superseded
+		duplicate, overtaken := s.checkDuplicate(&in.Client)
+		return !duplicate && !overtaken
 	}
 	if len(s.controls) > 0 && s.controlsMayWrite(in.Request) {
 		return true

@@ -28,83 +28,131 @@ const (
 // this includes every topic in which the group has offsets. onlyStale is true if the cache can serve all of them should
 // the lookup fail.
 func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []string, ids [][16]byte, onlyStale bool) {
-	onlyStale = true
-	maxAge := commitMaxAge
-	if _, ok := req.(*kmsg.OffsetFetchRequest); ok {
-		maxAge = fetchMaxAge
-		if slices.ContainsFunc(api.GroupsOf(req), s.justRebalanced) { // perhaps because a topic was recreated
-			maxAge = 0
-		}
-	}
-	if c.Ordinal > 0 && c.Ordinal <= initialRequests {
-		maxAge = 0
-	}
-	var seenNames map[string]bool
-	var seenIDs map[[16]byte]bool
-	addName := func(n string, highest int32) {
-		if n == "" || len(n) > maxTopicNameLength || len(names)+len(ids) >= maxTopicLookups {
-			return
-		}
-		_, partitions, known := t.Topic(n)
-		has := known && highest < partitions
-		if (!has || !t.Fresh(n, maxAge)) && !seenNames[n] {
-			onlyStale = onlyStale && has
-			if seenNames == nil {
-				seenNames = map[string]bool{}
-			}
-			seenNames[n] = true
-			names = append(names, n)
-		}
-	}
-	id := func(id [16]byte, highest int32) {
-		if id == [16]byte{} || len(names)+len(ids) >= maxTopicLookups {
-			return
-		}
-		if n, known := t.TopicName(id); known {
-			addName(n, highest)
-		} else if !seenIDs[id] {
-			if seenIDs == nil {
-				seenIDs = map[[16]byte]bool{}
-			}
-			seenIDs[id] = true
-			ids = append(ids, id)
-			onlyStale = false
-		}
-	}
-	addFetched := func(g *group, n string) { // skip unknown topics in which the group has no offsets
-		if _, _, known := t.Topic(n); known || g != nil && g.topic(n) != nil {
-			addName(n, -1)
-		}
-	}
-	addAllOf := func(g *group, highest int32) {
-		if g != nil {
-			for t := range g.allTopics() {
-				addName(t.name(), highest)
-			}
-		}
-	}
+	lookups := topicLookups{cache: t, maxAge: s.maxMetadataAge(req, &c)}
+
 	if _, isNew := api.Joins(req); isNew {
+		// No topic has that many partitions, so these are looked up however fresh they are.
 		g := s.groups[api.GroupsOf(req)[0]]
-		addAllOf(g, math.MaxInt32)
-		for _, n := range topicsToAssign(g, req) {
-			addName(n, -1)
+		lookups.addCommitted(g, math.MaxInt32)
+		for _, name := range topicsToAssign(g, req) {
+			lookups.addName(name, noPartition)
 		}
 	}
+
 	fetch, _ := req.(*kmsg.OffsetFetchRequest)
-	api.EachTopic(req, func(t api.Topic) {
+	api.EachTopic(req, func(topic api.Topic) {
 		switch {
-		case t.Name == "":
-			id(t.ID, t.Highest)
+		case topic.Name == "":
+			lookups.addID(topic.ID, topic.Highest)
 		case fetch != nil:
-			addFetched(s.groups[t.Group], t.Name)
+			lookups.addFetched(s.groups[topic.Group], topic.Name)
 		default:
-			addName(t.Name, t.Highest)
+			lookups.addName(topic.Name, topic.Highest)
 		}
 	})
-	for _, groupID := range fetchAllGroups(fetch) {
-		addAllOf(s.groups[groupID], -1)
+	for _, id := range fetchAllGroups(fetch) {
+		lookups.addCommitted(s.groups[id], noPartition)
 	}
-	return names, ids, onlyStale
+
+	return lookups.names, lookups.ids, !lookups.anyMissing
+}
+
+// maxMetadataAge returns how old the cached topic metadata for a request may be.
+func (s *State) maxMetadataAge(req kmsg.Request, c *Client) time.Duration {
+	_, isFetch := req.(*kmsg.OffsetFetchRequest)
+	switch {
+	case c.Ordinal > 0 && c.Ordinal <= initialRequests:
+		return 0
+	case !isFetch:
+		return commitMaxAge
+	case slices.ContainsFunc(api.GroupsOf(req), s.justRebalanced):
+		// The group may have rebalanced because a topic was recreated.
+		return 0
+	default:
+		return fetchMaxAge
+	}
+}
+
+// noPartition is the highest partition of a request that needs none in particular.
+const noPartition = -1
+
+// topicLookups collects the distinct topics to look up for a request. It allocates nothing if there are none.
+type topicLookups struct {
+	cache  Topics
+	maxAge time.Duration
+
+	names      []string
+	ids        [][16]byte
+	seenNames  map[string]bool
+	seenIDs    map[[16]byte]bool
+	anyMissing bool // the cache lacks one of the topics or partitions, and is not merely stale
+}
+
+func (l *topicLookups) isFull() bool { return len(l.names)+len(l.ids) >= maxTopicLookups }
+
+// addName adds a topic, unless the cache has fresh metadata that includes the given partition.
+func (l *topicLookups) addName(name string, highestPartition int32) {
+	if name == "" || len(name) > maxTopicNameLength || l.isFull() {
+		return
+	}
+
+	_, partitions, known := l.cache.Topic(name)
+	isCached := known && highestPartition < partitions
+	isFresh := isCached && l.cache.Fresh(name, l.maxAge)
+	if isFresh || l.seenNames[name] {
+		return
+	}
+
+	if l.seenNames == nil {
+		l.seenNames = map[string]bool{}
+	}
+	l.seenNames[name] = true
+	l.names = append(l.names, name)
+	if !isCached {
+		l.anyMissing = true
+	}
+}
+
+// addID is addName for a topic id.
+func (l *topicLookups) addID(id [16]byte, highestPartition int32) {
+	if id == [16]byte{} || l.isFull() {
+		return
+	}
+	if name, known := l.cache.TopicName(id); known {
+		l.addName(name, highestPartition)
+		return
+	}
+	if l.seenIDs[id] {
+		return
+	}
+
+	if l.seenIDs == nil {
+		l.seenIDs = map[[16]byte]bool{}
+	}
+	l.seenIDs[id] = true
+	l.ids = append(l.ids, id)
+	l.anyMissing = true
+}
+
+// addFetched is addName for an OffsetFetch. It skips an unknown topic in which the group has no offsets. g may be nil.
+func (l *topicLookups) addFetched(g *group, name string) {
+	if _, _, known := l.cache.Topic(name); !known {
+		hasOffsets := g != nil && g.topic(name) != nil
+		if !hasOffsets {
+			return
+		}
+	}
+	l.addName(name, noPartition)
+}
+
+// addCommitted calls addName for every topic in which a group has offsets. g may be nil.
+func (l *topicLookups) addCommitted(g *group, highestPartition int32) {
+	if g == nil {
+		return
+	}
+	for topic := range g.allTopics() {
+		l.addName(topic.name(), highestPartition)
+	}
 }
 
 // justRebalanced reports whether the group has members, and changed its state within fetchMaxAge of the last step.
