@@ -14,14 +14,18 @@ type consumerActivity struct {
 }
 
 func (a *consumerActivity) committed(now time.Time) {
-	if a.commits++; a.commits == 1 {
+	a.commits++
+	if a.commits == 1 {
 		a.firstCommit = now
 	}
 	a.lastCommit = now
 }
 
 func (a *consumerActivity) addTo(d *MemberDescription) {
-	d.Commits, d.FirstCommit, d.LastCommit, d.Polled = a.commits, a.firstCommit, a.lastCommit, a.lastPoll
+	d.Commits = a.commits
+	d.FirstCommit = a.firstCommit
+	d.LastCommit = a.lastCommit
+	d.Polled = a.lastPoll
 }
 
 // exceededPollInterval reports whether a member is leaving because its application exceeded max.poll.interval.ms, which

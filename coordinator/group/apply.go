@@ -104,6 +104,7 @@ func (s *State) Record(key []byte) []byte {
 	if !ok {
 		return nil
 	}
+
 	switch k.keyType {
 	case keySession:
 		if e := s.sessions.byID[k.session]; e != nil {
@@ -115,10 +116,12 @@ func (s *State) Record(key []byte) []byte {
 	case keyBase:
 		return s.bases[string(k.group)][Partition{string(k.topic), k.partition}]
 	}
+
 	g := s.groups[string(k.group)]
 	if g == nil {
 		return nil
 	}
+
 	switch k.keyType {
 	case keyOffset:
 		if t := g.topic(string(k.topic)); t != nil {
@@ -140,6 +143,7 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	if !ok {
 		return nil
 	}
+
 	switch k.keyType {
 	case keySession:
 		previous = s.sessions.swap(k.session, value)
@@ -150,6 +154,7 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	default:
 		previous = s.swapGroupRecord(k, value)
 	}
+
 	s.bytes += len(value) - len(previous)
 	switch {
 	case previous == nil && value != nil:
@@ -171,16 +176,20 @@ func (s *State) swapGroupRecord(k recordKey, value []byte) (previous []byte) {
 		}
 		g = s.addGroup(string(k.group))
 	}
+
 	switch k.keyType {
 	case keyOffset:
 		previous = g.swapOffset(k, value)
 	case keyImported:
-		previous, g.importRecord = g.importRecord, value
+		previous = g.importRecord
+		g.importRecord = value
 	case keyLastUsed:
-		previous, g.lastUsedValue = g.lastUsedValue, value
+		previous = g.lastUsedValue
+		g.lastUsedValue = value
 	default:
 		previous = s.swapProtocolRecord(g, k, value)
 	}
+
 	if value == nil {
 		s.dropIfUnused(g)
 	}
@@ -196,6 +205,7 @@ func (s *State) swapProtocolRecord(g *group, k recordKey, value []byte) (previou
 		g.records = &records{}
 		s.groupsWithRecords[g.id] = true
 	}
+
 	previous = g.records.swap(&k, value)
 	if g.records.empty() {
 		g.records = nil
@@ -211,13 +221,17 @@ func (g *group) swapOffset(k recordKey, value []byte) (previous []byte) {
 		g.offsets.insert(topicOffsets{topic: name})
 		t = g.topic(name.Value())
 	}
+
 	if p := t.list.get(k.partition); p != nil {
-		previous, p.value = p.value, value
+		previous = p.value
+		p.value = value
 	} else if value != nil {
 		t.list.insert(partitionOffset{k.partition, value})
 	}
+
 	if value == nil {
-		if t.list.remove(k.partition); t.list.empty() {
+		t.list.remove(k.partition)
+		if t.list.empty() {
 			g.offsets.remove(name.Value())
 		}
 	}

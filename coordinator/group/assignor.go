@@ -108,7 +108,8 @@ func (q *allocator) nextInRack(replicas []string) (member int32) {
 		if len(q.byRack[rack]) == 0 {
 			continue
 		}
-		if member, q.byRack[rack] = q.next(q.byRack[rack]); member != unassigned {
+		member, q.byRack[rack] = q.next(q.byRack[rack])
+		if member != unassigned {
 			return member
 		}
 	}

@@ -12,6 +12,7 @@ func assignRange(a *assignment) {
 		subscribers *subscriberSet
 		partitions  int
 	}
+
 	copartitioned := map[shape][]*topicAssignment{}
 	for i := range a.topics {
 		if t := &a.topics[i]; len(t.subscribers.members) > 0 {
@@ -19,6 +20,7 @@ func assignRange(a *assignment) {
 			copartitioned[key] = append(copartitioned[key], t)
 		}
 	}
+
 	quota := make([]int, len(a.racks))
 	for _, topics := range copartitioned {
 		members := topics[0].subscribers.members
@@ -26,7 +28,8 @@ func assignRange(a *assignment) {
 
 		// If the partitions do not divide evenly, the first members get one more.
 		for i, m := range members {
-			if quota[m] = len(owners) / len(members); i < len(owners)%len(members) {
+			quota[m] = len(owners) / len(members)
+			if i < len(owners)%len(members) {
 				quota[m]++
 			}
 		}
@@ -45,6 +48,7 @@ func (a *assignment) commonRacks(topics []*topicAssignment) [][]string {
 	if !a.hasRacks {
 		return nil
 	}
+
 	common := make([][]string, len(topics[0].owners))
 	for p := range common {
 		racks := slices.Clone(topics[0].racksOf(p))

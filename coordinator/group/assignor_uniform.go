@@ -120,6 +120,7 @@ func (a *assignment) assignHeterogeneous(topics []*topicAssignment, load []int) 
 	slices.SortStableFunc(topics, func(a, b *topicAssignment) int {
 		return cmp.Compare(len(a.subscribers.members), len(b.subscribers.members))
 	})
+
 	for _, t := range topics {
 		for p, m := range t.owners {
 			if m == unassigned {
@@ -129,6 +130,7 @@ func (a *assignment) assignHeterogeneous(topics []*topicAssignment, load []int) 
 			}
 		}
 	}
+
 	for range balanceRounds {
 		moved := false
 		for _, t := range topics {

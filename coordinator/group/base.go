@@ -31,6 +31,7 @@ func (all baseRecords) swap(k recordKey, value []byte) (previous []byte) {
 	if all[id] == nil {
 		all[id] = map[Partition][]byte{}
 	}
+
 	previous = swapIn(all[id], Partition{string(k.topic), k.partition}, value)
 	if len(all[id]) == 0 {
 		delete(all, id)
@@ -64,6 +65,7 @@ func (block *baseBlock) encode() []byte {
 	if len(used) == 0 {
 		return nil
 	}
+
 	value := kbin.AppendInt16(nil, baseVersion)
 	for _, b := range used {
 		value = binary.AppendVarint(binary.AppendVarint(value, b.Stored), b.Sent-b.Stored)
@@ -106,6 +108,7 @@ func (e Editor) updateBases(id string, offsets []Offset, update func(b *Base, of
 		}
 		update(&blocks[first][o.Index-first.Index], max(o.Offset, -1))
 	}
+
 	for _, first := range slices.SortedFunc(maps.Keys(blocks), Partition.Compare) {
 		e.putBases(id, first, blocks[first].encode())
 	}

@@ -101,6 +101,7 @@ func (n MemberName) String() string {
 	} else if text == "" {
 		text = Sanitize(n.ID)
 	}
+
 	if n.Pod != "" && text == Sanitize(n.Pod) { // clients are often named after their pod
 		return text
 	}
@@ -156,10 +157,12 @@ func (c Cause) String() string {
 		} else if m.PollInterval > 0 {
 			name += fmt.Sprintf(" (probably exceeded max.poll.interval.ms of %v)", duration(m.PollInterval))
 		}
-		if count[name]++; count[name] == 1 {
+		count[name]++
+		if count[name] == 1 {
 			names = append(names, name)
 		}
 	}
+
 	for i, name := range names {
 		if count[name] > 1 {
 			names[i] = fmt.Sprintf("%d members named %s", count[name], name)
@@ -168,10 +171,12 @@ func (c Cause) String() string {
 	if more := c.Count - len(c.Members); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
+
 	who := cmp.Or(strings.Join(names, ", "), "all members")
 	if i := len(names) - 1; i > 0 {
 		who = strings.Join(names[:i], ", ") + " and " + names[i]
 	}
+
 	text := strings.Replace(causeFormats[c.Why], "%v", duration(c.Timeout).String(), 1)
 	return strings.Replace(text, "%s", who, 1)
 }
@@ -182,6 +187,7 @@ func (r *Rebalance) Explain() string {
 	for _, c := range r.Causes {
 		parts = append(parts, c.String())
 	}
+
 	if r.Last != nil && r.LastMillis >= slowJoinMillis {
 		wait := time.Duration(r.LastMillis) * time.Millisecond
 		parts = append(parts, fmt.Sprintf("%s was the last to join, after %v", r.Last, wait))
@@ -199,18 +205,23 @@ func (b *machineBase) addCause(
 		i = len(b.causes)
 		b.causes = append(b.causes, Cause{Why: why, At: s.now, Members: []MemberName{}})
 	}
+
 	cause := &b.causes[i]
 	cause.Timeout = max(cause.Timeout, millis(timeout))
 	if who == nil {
 		return nil
 	}
-	if cause.Count++; len(cause.Members) == maxListedNames {
+
+	cause.Count++
+	if len(cause.Members) == maxListedNames {
 		return nil
 	}
+
 	name := who.name()
 	if reason != nil {
 		name.Reason = Sanitize((*reason)[:min(len(*reason), maxReasonBytes)])
 	}
+
 	cause.Members = append(cause.Members, name)
 	return &cause.Members[len(cause.Members)-1]
 }
@@ -255,7 +266,9 @@ func (b *machineBase) recordGeneration(s *State, generation int32, members int) 
 func (b *machineBase) interruptRebalance(s *State) {
 	if r := b.rebalance; r != nil {
 		info := b.impl.info()
-		r.Generation, r.Members, r.Causes = info.generation, info.members, append(r.Causes, b.causes...)
+		r.Generation = info.generation
+		r.Members = info.members
+		r.Causes = append(r.Causes, b.causes...)
 		b.endRebalance(s, Interrupted)
 	}
 }
@@ -266,8 +279,12 @@ func (b *machineBase) endRebalance(s *State, outcome Outcome) {
 	if r == nil {
 		return
 	}
+
 	b.rebalance = nil
 	info := b.impl.info()
-	r.Outcome, r.Ended, r.Assignor, r.Type = outcome, s.now, info.protocol, info.groupType
+	r.Outcome = outcome
+	r.Ended = s.now
+	r.Assignor = info.protocol
+	r.Type = info.groupType
 	s.effects.Rebalances = append(s.effects.Rebalances, *r)
 }

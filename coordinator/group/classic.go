@@ -147,7 +147,9 @@ func (c *classicGroup) protocolName() string     { return stringOrEmpty(c.protoc
 func (c *classicGroup) protocolTypeName() string { return stringOrEmpty(c.protocolType) }
 
 func (c *classicGroup) transition(to classicState, now time.Time) {
-	c.previousState, c.state, c.stateTimestamp = c.state, to, now.UnixMilli()
+	c.previousState = c.state
+	c.state = to
+	c.stateTimestamp = now.UnixMilli()
 }
 
 func (c *classicGroup) add(m *member) {
@@ -157,10 +159,13 @@ func (c *classicGroup) add(m *member) {
 		}
 		c.static[*m.instance] = m
 	}
+
 	if c.leader == "" {
 		c.leader = m.id
 	}
-	m.group, m.sessionTimer.handler = c, m
+
+	m.group = c
+	m.sessionTimer.handler = m
 	c.members = append(c.members, m)
 	c.byID[m.id] = m
 	c.indexMember(m, 1)
@@ -171,6 +176,7 @@ func (c *classicGroup) indexMember(m *member, n int) {
 	if c.protocolCounts == nil {
 		c.protocolCounts = map[string]int{}
 	}
+
 	for i := range m.protocols {
 		p := &m.protocols[i]
 		addCount(c.protocolCounts, p.name, n)
@@ -180,6 +186,7 @@ func (c *classicGroup) indexMember(m *member, n int) {
 			c.metadata.unref(p.metadata)
 		}
 	}
+
 	size := m.size()
 	c.size.nameBytes += n * size.nameBytes
 	c.size.largestMetadata += n * size.largestMetadata
@@ -225,6 +232,7 @@ func (c *classicGroup) exceededLimit(m, old *member) *Problem {
 		size.nameBytes -= was.nameBytes
 		size.largestMetadata -= was.largestMetadata
 	}
+
 	switch {
 	case c.size.nameBytes+size.nameBytes > maxRoundBytes:
 		return limitMemberNames
@@ -246,9 +254,11 @@ func (s *State) addPending(c *classicGroup, p *pendingMember) {
 			s.dropPending(c, p.id)
 		}
 	}
+
 	if c.pending == nil {
 		c.pending = map[string]*pendingMember{}
 	}
+
 	c.pending[p.id] = p
 	c.indexJoinRequest(p.joinRequestID, p.id, true)
 }
@@ -266,6 +276,7 @@ func (c *classicGroup) remove(m *member) {
 	if m.instance != nil && c.static[*m.instance] == m {
 		delete(c.static, *m.instance)
 	}
+
 	c.indexMember(m, -1)
 	i := slices.Index(c.members, m)
 	c.members = slices.Delete(c.members, i, i+1)
@@ -280,7 +291,10 @@ func (c *classicGroup) remove(m *member) {
 // update applies a rejoining member's protocols and timeouts, and parks its join.
 func (c *classicGroup) update(m *member, protocols []protocol, rebalance, session time.Duration, call parkedRequest) {
 	c.indexMember(m, -1)
-	m.protocols, m.rebalanceTimeout, m.sessionTimeout, m.join = protocols, rebalance, session, call
+	m.protocols = protocols
+	m.rebalanceTimeout = rebalance
+	m.sessionTimeout = session
+	m.join = call
 	c.indexMember(m, 1)
 }
 
@@ -313,6 +327,7 @@ func (c *classicGroup) electLeader() bool {
 	if l := c.byID[c.leader]; l != nil && l.join.isParked() {
 		return true
 	}
+
 	for _, m := range c.members {
 		if m.join.isParked() {
 			c.leader = m.id
@@ -330,13 +345,15 @@ func (c *classicGroup) selectProtocol() string {
 	for _, m := range c.members {
 		for _, p := range m.protocols {
 			if c.protocolCounts[p.name] == len(c.members) {
-				if votes[p.name]++; votes[p.name] == 1 {
+				votes[p.name]++
+				if votes[p.name] == 1 {
 					names = append(names, p.name)
 				}
 				break
 			}
 		}
 	}
+
 	sortLikeHashMap(names)
 	best := ""
 	for _, n := range names {
@@ -354,6 +371,7 @@ func sortLikeHashMap(names []string) {
 	if n := len(names); n > 12 {
 		buckets = 1 << bits.Len(uint((n*4-1)/3))
 	}
+
 	bucket := func(s string) int {
 		h := uint32(javaHash(s))
 		return int((h ^ h>>16) & uint32(buckets-1))
@@ -392,7 +410,8 @@ func (c *classicGroup) mergeRound(round *classicGroup) {
 	for _, m := range c.members {
 		if r := round.byID[m.id]; r != nil {
 			c.indexMember(m, -1)
-			m.protocols, m.joinRequestID = r.protocols, r.joinRequestID
+			m.protocols = r.protocols
+			m.joinRequestID = r.joinRequestID
 			c.indexMember(m, 1)
 		}
 	}
@@ -407,7 +426,9 @@ func (c *classicGroup) subscribedTopics() map[string]bool {
 	if c.protocolTypeName() != consumerType {
 		return nil
 	}
-	topics, seen := map[string]bool{}, map[*byte]bool{}
+
+	topics := map[string]bool{}
+	seen := map[*byte]bool{}
 	for _, m := range c.members {
 		if c.protocol == nil {
 			return nil
@@ -476,7 +497,8 @@ func (c *classicGroup) validateMember(id string, instance *string) int16 {
 // installClassic makes c the group's state machine.
 func (s *State) installClassic(g *group, c *classicGroup) {
 	g.setMachine(c, &c.machineBase)
-	c.joinPhase.handler, c.syncPhase.handler = joinPhase{c}, syncPhase{c}
+	c.joinPhase.handler = joinPhase{c}
+	c.syncPhase.handler = syncPhase{c}
 	for _, m := range c.members {
 		m.lastPoll = s.now // the real time is unknown
 	}

@@ -31,10 +31,12 @@ func (m *member) revokedPartitions(protocols []protocol) bool {
 
 // ownedPartitions returns the partitions that a consumer reports as owned in its join. Eager consumers report none.
 func ownedPartitions(protocols []protocol) map[Partition]bool {
-	metadata, owned := kmsg.NewConsumerMemberMetadata(), map[Partition]bool{}
+	metadata := kmsg.NewConsumerMemberMetadata()
+	owned := map[Partition]bool{}
 	if len(protocols) == 0 || metadata.ReadFrom(protocols[0].metadata) != nil {
 		return nil
 	}
+
 	for _, t := range metadata.OwnedPartitions {
 		for _, p := range t.Partitions {
 			owned[Partition{t.Topic, p}] = true
@@ -71,7 +73,8 @@ func (c *classicGroup) explainRejection(s *State, req kmsg.Request, reason Rejec
 	case reason == RejectAssignor:
 		return explainProtocolMismatch(join, c.protocolTypeName(), c.protocolCounts, len(c.members))
 	case reason == RejectSessionTimeout:
-		minTimeout, maxTimeout := s.cfg.MinSessionTimeout, s.cfg.MaxSessionTimeout
+		minTimeout := s.cfg.MinSessionTimeout
+		maxTimeout := s.cfg.MaxSessionTimeout
 		why = fmt.Sprintf("session.timeout.ms=%d is outside the allowed range of %d to %d",
 			join.SessionTimeoutMillis, minTimeout.Milliseconds(), maxTimeout.Milliseconds())
 		if duration(join.SessionTimeoutMillis) > maxTimeout {
@@ -92,20 +95,24 @@ func explainProtocolMismatch(
 	if len(join.Protocols) == 0 || join.ProtocolType == "" {
 		return "the client offers no assignor", "set partition.assignment.strategy on the client"
 	}
+
 	if protocolType != join.ProtocolType {
 		why = fmt.Sprintf("the client's protocol type is %s, but the group's is %s",
 			displayName(join.ProtocolType), displayName(protocolType))
 		return why, "use a different group.id for each application"
 	}
+
 	var offered, common []string
 	for _, p := range join.Protocols {
 		offered = append(offered, displayName(p.Name))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(supported)) {
 		if supported[name] == members {
 			common = append(common, displayName(name))
 		}
 	}
+
 	why = fmt.Sprintf("the client's assignor is %s, but the group's members use %s",
 		joinNames(offered), joinNames(common))
 	return why, "use the same partition.assignment.strategy on all consumers; " +

@@ -20,7 +20,9 @@ func (s *State) describeGroups(in *Input, req *kmsg.DescribeGroupsRequest) {
 		group kmsg.DescribeGroupsResponseGroup
 		size  int
 	}
-	budget, cache := in.responseBudget(), map[string]described{}
+
+	budget := in.responseBudget()
+	cache := map[string]described{}
 	for _, id := range req.Groups {
 		d, cached := cache[id]
 		if !cached {
@@ -29,8 +31,10 @@ func (s *State) describeGroups(in *Input, req *kmsg.DescribeGroupsRequest) {
 			cache[id] = d
 		}
 		if d.size > *budget {
-			d.group, d.size = kmsg.NewDescribeGroupsResponseGroup(), 0
-			d.group.Group, d.group.ErrorCode = id, errServer
+			d.group = kmsg.NewDescribeGroupsResponseGroup()
+			d.size = 0
+			d.group.Group = id
+			d.group.ErrorCode = errServer
 		}
 		*budget -= d.size
 		resp.Groups = append(resp.Groups, d.group)
@@ -40,12 +44,15 @@ func (s *State) describeGroups(in *Input, req *kmsg.DescribeGroupsRequest) {
 
 func (s *State) describeGroup(id string, req *kmsg.DescribeGroupsRequest) kmsg.DescribeGroupsResponseGroup {
 	d := kmsg.NewDescribeGroupsResponseGroup()
-	d.Group, d.State = id, "Dead"
+	d.Group = id
+	d.State = "Dead"
 	if g := s.findAndLoad(id); g != nil && g.machine().info().groupType == ClassicType {
 		describe(&d, g.machine())
 	} else if req.Version >= 6 {
-		d.ErrorCode, d.ErrorMessage = errGroupNotFound, new("Group "+id+" not found.")
+		d.ErrorCode = errGroupNotFound
+		d.ErrorMessage = new("Group " + id + " not found.")
 	}
+
 	if req.Version >= 3 && req.IncludeAuthorizedOperations && d.ErrorCode == 0 {
 		d.AuthorizedOperations = groupOperations
 	}
@@ -67,11 +74,13 @@ func describedSize(d *kmsg.DescribeGroupsResponseGroup) int {
 // Stable.
 func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 	info := m.info()
-	d.State, d.ProtocolType = info.state, info.protocolType
+	d.State = info.state
+	d.ProtocolType = info.protocolType
 	isStable := info.state == stable.String()
 	if isStable {
 		d.Protocol = info.protocol
 	}
+
 	for member := range m.eachMember() {
 		dm := kmsg.DescribeGroupsResponseGroupMember{
 			MemberID: member.id, InstanceID: member.instance, ClientID: member.clientID, ClientHost: member.clientHost,
@@ -115,36 +124,47 @@ func (c *classicGroup) addDetails(s *State, d *Description) {
 	d.Leader = c.leader
 	switch c.state {
 	case preparingRebalance:
-		d.Until, d.Initial = c.joinPhase.at, c.inInitialDelay
+		d.Until = c.joinPhase.at
+		d.Initial = c.inInitialDelay
 	case completingRebalance:
 		d.Until = c.syncPhase.at
 	}
+
 	for i, m := range c.members {
 		c.addMemberDetails(s, m, &d.Members[i])
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(c.pending)) {
 		d.Pending = append(d.Pending, Pending{id, c.pending[id].timer.at})
 	}
 }
 
 func (c *classicGroup) addMemberDetails(s *State, m *member, d *MemberDescription) {
-	d.SessionTimeout, d.RebalanceTimeout = millis(m.sessionTimeout), millis(m.rebalanceTimeout)
-	d.Type, d.Epoch = ClassicType, c.generation
+	d.SessionTimeout = millis(m.sessionTimeout)
+	d.RebalanceTimeout = millis(m.rebalanceTimeout)
+	d.Type = ClassicType
+	d.Epoch = c.generation
 	m.consumerActivity.addTo(d)
+
 	switch {
 	case c.state == preparingRebalance && m.join.isParked():
-		d.Activity, d.Since = Waiting, m.join.parkedAt
+		d.Activity = Waiting
+		d.Since = m.join.parkedAt
 	case c.state == preparingRebalance && s.controls[c.group.id].spares(c, m.id):
 		d.Activity = Consuming
 	case c.state == preparingRebalance:
-		d.Activity, d.Since = Awaited, c.rebalance.Began
+		d.Activity = Awaited
+		d.Since = c.rebalance.Began
 	case m.sync.isParked():
-		d.Activity, d.Since = Synced, m.sync.parkedAt
+		d.Activity = Synced
+		d.Since = m.sync.parkedAt
 	case c.state == completingRebalance && c.leader == m.id:
-		d.Activity, d.Since = Assigning, c.rebalance.Joined
+		d.Activity = Assigning
+		d.Since = c.rebalance.Joined
 	case m.awaitsSync:
 		d.Activity = Unsynced
 	}
+
 	if m.sessionTimer.armed && !m.isNew {
 		d.LastSeen = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
 	}

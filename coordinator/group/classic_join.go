@@ -25,11 +25,13 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 		call:             parkedRequest{in.Call, req.Version, s.now},
 		client:           &in.Client,
 	}
+
 	j.sessionTimeout = duration(req.SessionTimeoutMillis)
 	j.rebalanceTimeout = duration(req.RebalanceTimeoutMillis)
 	if req.Version == 0 {
 		j.rebalanceTimeout = j.sessionTimeout
 	}
+
 	switch {
 	case req.Group == "":
 		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidGroup))
@@ -47,6 +49,7 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 		s.failJoin(j.call, req.MemberID, errLoading)
 		return
 	}
+
 	g := s.findAndTouch(req.Group)
 	isNew := g == nil
 	if isNew {
@@ -57,6 +60,7 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 		g = s.addGroup(req.Group)
 		g.lastUsed = s.now.UnixMilli()
 	}
+
 	s.ensureMachine(g).join(s, j)
 	if isNew && len(s.effects.Records) == 0 {
 		// The first join creates the group, even if it is rejected or gets MEMBER_ID_REQUIRED.
@@ -232,6 +236,7 @@ func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 	if c.state != preparingRebalance {
 		c.addCause(s, c.rejoinCause(m, j.protocols), &m.identity, 0, j.Reason)
 	}
+
 	// Unlike Kafka: a join that this member has already parked gets a response. In Kafka it never does, because
 	// ClassicGroup.updateMember replaces the future.
 	s.completeParkedJoin(c, m, joinError(m.join.version, m.id, errRebalance))
@@ -240,6 +245,7 @@ func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 		m.joinRequestID = j.requestID()
 		c.indexMember(m, 1)
 	}
+
 	c.update(m, j.protocols, j.rebalanceTimeout, j.sessionTimeout, j.call)
 	s.rebalanceOrComplete(c)
 }
@@ -253,14 +259,17 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	if j.MemberID == "" {
 		m.joinRequestID = j.requestID()
 	}
+
 	if len(id) > maxStringBytes {
 		s.failJoin(j.call, j.MemberID, errServer)
 		return
 	}
+
 	if limit := c.exceededLimit(m, nil); limit != nil {
 		s.rejectOverLimit(j, j.MemberID, limit)
 		return
 	}
+
 	if old := c.findPredecessor(s, j); old != nil {
 		if s.replaceRestarted(c, old, m, j.call) {
 			return
@@ -268,7 +277,9 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	} else if s.awaitPredecessor(c, m, j) {
 		return
 	}
-	m.join, m.isNew = j.call, true
+
+	m.join = j.call
+	m.isNew = true
 	m.recordRequest(s)
 	if c.state == preparingRebalance && c.previousState == empty {
 		c.newMemberAdded = true // the initial rebalance may be delayed further
@@ -276,8 +287,10 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	if len(c.members) == 0 {
 		c.protocolType = new(j.ProtocolType)
 	}
+
 	s.dropPending(c, id)
 	c.add(m)
+
 	// The member cannot heartbeat before it knows its id. Time out the join instead, so that client retries do not pile
 	// up members.
 	s.timers.arm(&m.sessionTimer, s.now, newMemberJoinTimeout)
@@ -305,11 +318,16 @@ const (
 // joinResponse returns a successful JoinGroup response for the current generation.
 func (s *State) joinResponse(c *classicGroup, m *member, version int16) *kmsg.JoinGroupResponse {
 	resp := kmsg.NewPtrJoinGroupResponse()
-	resp.Version, resp.MemberID, resp.Generation = version, m.id, c.generation
-	resp.ProtocolType, resp.Protocol, resp.LeaderID = c.protocolType, c.protocol, c.leader
+	resp.Version = version
+	resp.MemberID = m.id
+	resp.Generation = c.generation
+	resp.ProtocolType = c.protocolType
+	resp.Protocol = c.protocol
+	resp.LeaderID = c.leader
 	if version >= 7 && resp.Protocol != nil && *resp.Protocol == "" {
 		resp.Protocol = nil // JoinGroupResponse's constructor
 	}
+
 	if c.leader == m.id {
 		resp.Members = c.joinMembers()
 	}
@@ -377,6 +395,7 @@ func (s *State) removeMember(c *classicGroup, m *member) {
 	if m.slot == 0 {
 		return
 	}
+
 	c.departedSlots = c.departedSlots.with(m.slot - 1)
 	if !c.departedDirty {
 		c.departedDirty = true

@@ -30,6 +30,7 @@ func (s *metadataPool) intern(data []byte) []byte {
 	if len(data) == 0 {
 		return data
 	}
+
 	sum := crc(data)
 	entry := s.byChecksum[sum]
 	switch {
@@ -44,6 +45,7 @@ func (s *metadataPool) intern(data []byte) []byte {
 		s.bytes += len(data)
 		return data
 	}
+
 	entry.refs++
 	return entry.data
 }
@@ -53,9 +55,11 @@ func (s *metadataPool) unref(data []byte) {
 	if len(data) == 0 {
 		return
 	}
+
 	sum := crc(data)
 	if entry := s.byChecksum[sum]; entry != nil && &entry.data[0] == &data[0] {
-		if entry.refs--; entry.refs > 0 {
+		entry.refs--
+		if entry.refs > 0 {
 			return
 		}
 		delete(s.byChecksum, sum)
@@ -77,12 +81,14 @@ func (s *metadataPool) additionalBytes(protocols []protocol) (n int) {
 // index for each protocol of each member.
 func packMetadata(c *classicGroup) []byte {
 	numbers := map[*byte]uint64{}
-	values, indexes := make([]byte, 0, c.metadata.bytes+4*len(c.metadata.byChecksum)), []byte(nil)
+	values := make([]byte, 0, c.metadata.bytes+4*len(c.metadata.byChecksum))
+	var indexes []byte
 	for _, m := range c.members {
 		for _, p := range m.protocols {
 			number := uint64(0) // 0 stands for empty metadata
 			if len(p.metadata) > 0 {
-				if number = numbers[&p.metadata[0]]; number == 0 {
+				number = numbers[&p.metadata[0]]
+				if number == 0 {
 					number = uint64(len(numbers) + 1)
 					numbers[&p.metadata[0]] = number
 					values = kbin.AppendBytes(values, p.metadata)
@@ -91,6 +97,7 @@ func packMetadata(c *classicGroup) []byte {
 			indexes = binary.AppendUvarint(indexes, number)
 		}
 	}
+
 	plain := kbin.AppendInt32(make([]byte, 0, 4+len(values)+len(indexes)), int32(len(numbers)))
 	return s2.Encode(nil, append(append(plain, values...), indexes...))
 }
@@ -100,15 +107,18 @@ func unpackMetadata(members []*member, packed []byte) {
 	if n, err := s2.DecodedLen(packed); err != nil || n > 2*maxMetadataBytes {
 		return
 	}
+
 	plain, err := s2.Decode(nil, packed)
 	if err != nil {
 		return
 	}
+
 	r := kbin.Reader{Src: plain}
 	values := [][]byte{nil}
 	for n := r.Int32(); n > 0 && r.Ok(); n-- {
 		values = append(values, bytes.Clone(r.NullableBytes()))
 	}
+
 	for _, m := range members {
 		for i := range m.protocols {
 			if number := int(r.Uvarint()); number < len(values) && r.Ok() {

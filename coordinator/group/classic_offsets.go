@@ -13,15 +13,18 @@ func (c *classicGroup) validateCommit(s *State, id string, instance *string, gen
 	case generation < 0 && id == "" && instance == nil:
 		return errUnknownMember
 	}
+
 	if code := c.validateMember(id, instance); code != 0 {
 		return code
 	}
+
 	switch {
 	case generation != c.generation:
 		return errIllegalGeneration
 	case c.state == completingRebalance:
 		return errRebalance
 	}
+
 	m := c.byID[id]
 	s.resetSession(m)
 	m.lastPoll = s.now

@@ -31,25 +31,30 @@ func (s *State) prepareRebalance(c *classicGroup) {
 	if c.state == completingRebalance {
 		s.discardAssignments(c, errRebalance)
 	}
+
 	s.timers.cancel(&c.syncPhase)
 	for _, m := range c.members {
 		m.awaitsSync = false
 		s.dismissSuccessor(m)
 	}
+
 	initial := c.state == empty
 	c.transition(preparingRebalance, s.now)
 	c.beginRebalance(s)
 	if initial {
 		// Wait for more members, so that a new group does not rebalance once for each of them (KIP-134).
-		c.inInitialDelay, c.delay = true, s.cfg.InitialRebalanceDelay
+		c.inInitialDelay = true
+		c.delay = s.cfg.InitialRebalanceDelay
 		c.remainingDelay = max(0, c.rebalanceTimeout()-c.delay)
 		s.timers.arm(&c.joinPhase, s.now, c.delay)
 		return
 	}
+
 	if c.allJoined() {
 		s.completeJoin(c)
 		return
 	}
+
 	c.inInitialDelay = false
 	s.timers.arm(&c.joinPhase, s.now, c.rebalanceTimeout())
 }
@@ -116,11 +121,13 @@ func (s *State) completeJoin(c *classicGroup) {
 			s.removeMember(c, m)
 		}
 	}
+
 	control := s.controls[c.group.id]
 	if wait := control.assignmentDelay(s); wait > 0 && len(c.members) > 0 {
 		s.timers.arm(&c.joinPhase, s.now, wait)
 		return
 	}
+
 	control.endJoinPhase(s, c)
 	if !c.electLeader() && len(c.members) > 0 {
 		// No member has rejoined. Keep waiting, and let session timeouts remove the dead ones.
@@ -128,12 +135,15 @@ func (s *State) completeJoin(c *classicGroup) {
 		s.timers.arm(&c.joinPhase, s.now, max(c.rebalanceTimeout(), minJoinPhase))
 		return
 	}
+
 	c.generation++
 	s.recordJoinPhaseEnd(c)
-	c.inInitialDelay, c.newMemberAdded = false, false
+	c.inInitialDelay = false
+	c.newMemberAdded = false
 	c.departedSlots = nil
 	if len(c.members) == 0 {
-		c.protocol, c.leader = nil, ""
+		c.protocol = nil
+		c.leader = ""
 		c.subscribed = c.subscribedTopics()
 		c.transition(empty, s.now)
 		s.putGroupRecord(c.group, keyGroup, c.encode())
@@ -142,9 +152,11 @@ func (s *State) completeJoin(c *classicGroup) {
 		c.endRebalance(s, Emptied)
 		return
 	}
+
 	c.protocol = new(c.selectProtocol())
 	c.subscribed = c.subscribedTopics()
 	c.transition(completingRebalance, s.now)
+
 	// Unlike Kafka: the round is replicated before the members get their responses, so that the rebalance resumes after
 	// a failover and no generation is issued twice.
 	s.putRound(c)
@@ -152,7 +164,9 @@ func (s *State) completeJoin(c *classicGroup) {
 	for _, m := range c.members {
 		s.completeParkedJoin(c, m, s.joinResponse(c, m, m.join.version))
 		s.resetSession(m)
-		m.isNew, m.awaitsSync, m.lastPoll = false, true, s.now
+		m.isNew = false
+		m.awaitsSync = true
+		m.lastPoll = s.now
 	}
 	s.timers.arm(&c.syncPhase, s.now, c.rebalanceTimeout())
 }
@@ -179,6 +193,7 @@ func (p syncPhase) expire(s *State) {
 	if c.state != completingRebalance && c.state != stable {
 		return
 	}
+
 	late := false
 	for _, m := range slices.Clone(c.members) {
 		if m.awaitsSync {
@@ -187,6 +202,7 @@ func (p syncPhase) expire(s *State) {
 			s.removeMember(c, m)
 		}
 	}
+
 	if late {
 		s.prepareRebalance(c)
 	}
@@ -205,10 +221,14 @@ func (m *member) expire(s *State) {
 	if promoted {
 		return
 	}
-	why, timeout := SessionExpired, m.sessionTimeout
+
+	why := SessionExpired
+	timeout := m.sessionTimeout
 	if m.isNew {
-		why, timeout = NewMemberTimedOut, newMemberJoinTimeout
+		why = NewMemberTimedOut
+		timeout = newMemberJoinTimeout
 	}
+
 	c.addCause(s, why, &m.identity, timeout, nil)
 	s.removeMember(c, m)
 	switch {
@@ -235,6 +255,7 @@ func (c *classicGroup) stop(s *State) {
 		s.timers.cancel(&m.sessionTimer)
 		s.dismissSuccessor(m)
 	}
+
 	for _, p := range c.pending {
 		s.timers.cancel(&p.timer)
 	}

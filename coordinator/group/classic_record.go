@@ -40,6 +40,7 @@ func encodeGroup(c *classicGroup, subscriptions bool) []byte {
 	if c.leader != "" {
 		v.Leader = &c.leader
 	}
+
 	for _, m := range c.members {
 		member := kmsg.GroupMetadataValueMember{
 			MemberID:               m.id,
@@ -71,11 +72,16 @@ func encodeRound(c *classicGroup) []byte {
 	var chosenOnly, packSeparately bool
 	size := c.size.nameBytes + c.size.totalMetadata
 	if size > maxRoundBytes {
-		size, chosenOnly = c.size.nameBytes+c.selectedMetadataSize(), true
+		size = c.size.nameBytes + c.selectedMetadataSize()
+		chosenOnly = true
 	}
+
 	if size > maxRoundBytes {
-		size, chosenOnly, packSeparately = c.size.nameBytes, false, true
+		size = c.size.nameBytes
+		chosenOnly = false
+		packSeparately = true
 	}
+
 	dst := kbin.AppendInt16(make([]byte, 0, size+128), roundVersion)
 	dst = kbin.AppendInt32(dst, c.generation)
 	dst = kbin.AppendNullableString(dst, c.protocolType)
@@ -83,6 +89,7 @@ func encodeRound(c *classicGroup) []byte {
 	dst = kbin.AppendString(dst, c.leader)
 	dst = kbin.AppendInt64(dst, c.stateTimestamp)
 	dst = kbin.AppendInt32(dst, int32(len(c.members)))
+
 	for _, m := range c.members {
 		dst = kbin.AppendString(dst, m.id)
 		dst = kbin.AppendNullableString(dst, m.instance)
@@ -105,6 +112,7 @@ func encodeRound(c *classicGroup) []byte {
 			dst = kbin.AppendBytes(dst, p.metadata)
 		}
 	}
+
 	if packSeparately {
 		// Metadata that does not fit even when packed is dropped. After a failover, such members trigger a rebalance
 		// when they rejoin.
@@ -121,16 +129,19 @@ func decodeRound(value []byte) (c *classicGroup, ok bool) {
 	if r.Int16() != roundVersion {
 		return nil, false
 	}
+
 	c = newClassicGroup()
 	c.state = completingRebalance
 	c.generation = r.Int32()
-	c.protocolType, c.protocol = r.NullableString(), r.NullableString()
+	c.protocolType = r.NullableString()
+	c.protocol = r.NullableString()
 	leader := r.String()
 	c.stateTimestamp = r.Int64()
 	var members []*member
 	for n := r.Int32(); n > 0 && r.Ok(); n-- {
 		m := &member{identity: identity{r.String(), r.NullableString(), r.String(), r.String()}}
-		m.rebalanceTimeout, m.sessionTimeout = duration(r.Int32()), duration(r.Int32())
+		m.rebalanceTimeout = duration(r.Int32())
+		m.sessionTimeout = duration(r.Int32())
 		m.joinRequestID = requestID{r.Uuid(), uint64(r.Int64())}
 		for n := r.Int32(); n > 0 && r.Ok(); n-- {
 			m.protocols = append(m.protocols, protocol{r.String(), append([]byte(nil), r.NullableBytes()...)})
@@ -140,12 +151,15 @@ func decodeRound(value []byte) (c *classicGroup, ok bool) {
 			members = append(members, m)
 		}
 	}
+
 	if len(r.Src) > 0 {
 		unpackMetadata(members, r.Src)
 	}
+
 	for _, m := range members {
 		c.add(m)
 	}
+
 	c.leader = leader
 	return c, r.Ok()
 }
@@ -160,7 +174,8 @@ func encodeDeparted(c *classicGroup) []byte {
 func decodeDeparted(value []byte) (generation int32, departed bitmap, ok bool) {
 	r := kbin.Reader{Src: value}
 	version := r.Int16()
-	generation, departed = r.Int32(), r.NullableBytes()
+	generation = r.Int32()
+	departed = r.NullableBytes()
 	return generation, departed, r.Ok() && version == departedVersion
 }
 
@@ -183,11 +198,15 @@ func decodeGroup(value []byte) (*classicGroup, bool) {
 	if err := v.ReadFrom(value); err != nil {
 		return nil, false
 	}
+
 	c := newClassicGroup()
-	c.generation, c.protocol, c.stateTimestamp = v.Generation, v.Protocol, v.CurrentStateTimestamp
+	c.generation = v.Generation
+	c.protocol = v.Protocol
+	c.stateTimestamp = v.CurrentStateTimestamp
 	if v.ProtocolType != "" {
 		c.protocolType = &v.ProtocolType
 	}
+
 	for i := range v.Members {
 		g := &v.Members[i]
 		timeout := g.RebalanceTimeoutMillis
@@ -202,6 +221,7 @@ func decodeGroup(value []byte) (*classicGroup, bool) {
 		})
 		c.state = stable
 	}
+
 	c.leader = stringOrEmpty(v.Leader)
 	return c, true
 }
@@ -216,6 +236,7 @@ func (s *State) loadClassic(g *group) {
 	if c.departedSlots != nil || c.state == completingRebalance {
 		c.addGroupCause(s, CoordinatorChanged)
 	}
+
 	switch {
 	case c.departedSlots != nil:
 		s.prepareRebalance(c) // resume the rebalance that the departures triggered
@@ -224,6 +245,7 @@ func (s *State) loadClassic(g *group) {
 		c.beginRebalance(s)
 		s.recordJoinPhaseEnd(c)
 	}
+
 	if len(c.members) > s.cfg.MaxSize && c.state != preparingRebalance {
 		c.addGroupCause(s, GroupFull)
 		s.prepareRebalance(c) // group.max.size was lowered
@@ -236,6 +258,7 @@ func decodeClassicGroup(g *group) *classicGroup {
 	if !ok {
 		c = newClassicGroup()
 	}
+
 	switch r, readable := decodeRound(g.record(keyRound)); {
 	case !readable:
 	case !ok || r.generation > c.generation:
@@ -244,6 +267,7 @@ func decodeClassicGroup(g *group) *classicGroup {
 	case r.generation == c.generation && c.state == stable:
 		c.mergeRound(r)
 	}
+
 	c.assignSlots()
 	c.removeDeparted(g.record(keyDeparted))
 	c.subscribed = c.subscribedTopics()
@@ -256,6 +280,7 @@ func (c *classicGroup) removeDeparted(record []byte) {
 	if !ok || generation != c.generation {
 		departed = nil
 	}
+
 	for _, m := range slices.Clone(c.members) {
 		if departed.has(m.slot-1) || m.isDowngradeStub() {
 			c.remove(m)

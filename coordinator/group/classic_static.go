@@ -21,15 +21,18 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 		slot:             old.slot,
 		consumerActivity: consumerActivity{lastPoll: s.now},
 	}
+
 	changed := &member{identity: m.identity, protocols: j.protocols}
 	limit := c.exceededLimit(changed, old)
 	if limit == nil && len(c.group.id)+c.baseRecordSize()+2*len(id) > maxRecordBytes {
 		limit = limitAssignment
 	}
+
 	if limit != nil {
 		s.rejectOverLimit(j, "", limit)
 		return
 	}
+
 	// Any client that still uses the old id is fenced at once.
 	s.failParked(c, old, old.id, errFencedInstance)
 	s.timers.cancel(&old.sessionTimer)
@@ -37,6 +40,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 		// franz-go's leader then rejoins to force a rebalance. That join must not be taken for a reconnect.
 		m.noResumeFor = j.client.Session.started()
 	}
+
 	leader := c.leader
 	c.replace(old, m)
 	s.resetSession(m)
@@ -66,7 +70,8 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 
 // replace substitutes m for old, at the same position in the member list.
 func (c *classicGroup) replace(old, m *member) {
-	m.group, m.sessionTimer.handler = c, m
+	m.group = c
+	m.sessionTimer.handler = m
 	c.indexMember(old, -1)
 	c.members[slices.Index(c.members, old)] = m
 	delete(c.byID, old.id)
@@ -74,6 +79,7 @@ func (c *classicGroup) replace(old, m *member) {
 	if m.instance != nil {
 		c.static[*m.instance] = m
 	}
+
 	c.indexMember(m, 1)
 	if c.leader == old.id {
 		c.leader = m.id
@@ -96,8 +102,11 @@ func (s *State) respondToReplacement(c *classicGroup, m *member, oldLeader strin
 		resp = s.joinResponse(c, m, version)
 		resp.SkipAssignment = c.leader == m.id
 	} else {
-		resp.MemberID, resp.Generation = m.id, c.generation
-		resp.ProtocolType, resp.Protocol, resp.LeaderID = c.protocolType, c.protocol, oldLeader
+		resp.MemberID = m.id
+		resp.Generation = c.generation
+		resp.ProtocolType = c.protocolType
+		resp.Protocol = c.protocol
+		resp.LeaderID = oldLeader
 	}
 	s.completeParkedJoin(c, m, resp)
 }

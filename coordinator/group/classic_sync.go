@@ -37,22 +37,26 @@ func (c *classicGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		s.prepareRebalance(c)
 		code = errRebalance
 	}
+
 	if code != 0 {
 		s.respond(s.in.Call, syncError(req.Version, code))
 		return
 	}
+
 	m := c.byID[req.MemberID]
 	m.awaitsSync = false
 	m.recordRequest(s)
 	if !c.awaitsSync() {
 		s.timers.cancel(&c.syncPhase)
 	}
+
 	if c.state == stable {
 		s.resetSession(m) // Unlike Kafka 4, but like Kafka 3. Clients count their session from this response.
 		s.controls[req.Group].noteSync(m.id)
 		s.respond(s.in.Call, syncResponse(c, m, req.Version))
 		return
 	}
+
 	// Unlike Kafka: a sync that this member has already parked gets a response. In Kafka it never does.
 	s.completeParkedSync(m, syncError(m.sync.version, errRebalance))
 	m.sync = parkedRequest{s.in.Call, req.Version, s.now}
@@ -66,11 +70,13 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 	for _, m := range c.members {
 		m.assignment = []byte{}
 	}
+
 	for i := range assignments { // the last entry for a member wins; unknown members are ignored
 		if m := c.byID[assignments[i].MemberID]; m != nil {
 			m.assignment = bytes.Clone(assignments[i].MemberAssignment)
 		}
 	}
+
 	control := s.controls[c.group.id]
 	control.filterAssignments(s, c)
 	c.stateTimestamp = s.now.UnixMilli()
@@ -82,6 +88,7 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 		s.prepareRebalance(c)
 		return
 	}
+
 	c.transition(stable, s.now)
 	c.endRebalance(s, Assigned)
 	s.putGroupRecord(c.group, keyGroup, value)
@@ -105,7 +112,9 @@ func (s *State) discardAssignments(c *classicGroup, code int16) {
 
 func syncResponse(c *classicGroup, m *member, version int16) *kmsg.SyncGroupResponse {
 	resp := kmsg.NewPtrSyncGroupResponse()
-	resp.Version, resp.ProtocolType, resp.Protocol = version, c.protocolType, c.protocol
+	resp.Version = version
+	resp.ProtocolType = c.protocolType
+	resp.Protocol = c.protocol
 	resp.MemberAssignment = m.assignment
 	if resp.MemberAssignment == nil {
 		resp.MemberAssignment = []byte{}
@@ -164,6 +173,7 @@ func (c *classicGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 	if req.Generation != c.generation {
 		return errIllegalGeneration
 	}
+
 	m := c.byID[req.MemberID]
 	s.resetSession(m)
 	m.recordRequest(s)
@@ -188,14 +198,18 @@ func (s *State) leaveGroup(in *Input, req *kmsg.LeaveGroupRequest) {
 		s.rejectInvalid(in.Call, resp)
 		return
 	}
+
 	leaving := req.Members
 	if req.Version < 3 {
 		leaving = []kmsg.LeaveGroupRequestMember{{MemberID: req.MemberID}}
 	}
-	g, codes := s.findAndTouch(req.Group), make([]int16, len(leaving))
+
+	g := s.findAndTouch(req.Group)
+	codes := make([]int16, len(leaving))
 	if !s.duplicate {
 		codes = g.machine().leave(s, leaving)
 	}
+
 	for i, l := range leaving {
 		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{
 			MemberID:   l.MemberID,
@@ -203,9 +217,12 @@ func (s *State) leaveGroup(in *Input, req *kmsg.LeaveGroupRequest) {
 			ErrorCode:  codes[i],
 		})
 	}
+
 	if req.Version < 3 {
-		resp.ErrorCode, resp.Members = codes[0], nil
+		resp.ErrorCode = codes[0]
+		resp.Members = nil
 	}
+
 	s.flushGroups()
 	s.recordSession(&in.Client)
 	s.respond(in.Call, resp)
@@ -216,8 +233,10 @@ func (c *classicGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (
 	left := false
 	for _, l := range leaving {
 		code := s.removeLeaving(c, l)
-		codes, left = append(codes, code), left || code == 0
+		codes = append(codes, code)
+		left = left || code == 0
 	}
+
 	if left && c.state != empty { // an Empty group has only pending members to lose
 		s.rebalanceOrComplete(c)
 	}
@@ -242,6 +261,7 @@ func (s *State) removeLeaving(c *classicGroup, l kmsg.LeaveGroupRequestMember) i
 			return code
 		}
 	}
+
 	c.noteDeparture(s, m.id, m.assignment, leaveKindOf(l.Reason))
 	c.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, l.Reason)
 	s.removeMember(c, m)

@@ -31,12 +31,16 @@ func ReadCommit(id string, r Record) (c Commit, ok bool) {
 	if !ok || key.keyType != keyOffset || string(key.group) != id {
 		return c, false
 	}
+
 	c = Commit{Topic: string(key.topic), Partition: key.partition, Offset: -1}
 	if r.Value == nil {
 		return c, true
 	}
+
 	o, ok := decodeOffset(r.Value)
-	c.Offset, c.At, c.Metadata = o.offset, time.UnixMilli(o.committedAt), string(o.metadata)
+	c.Offset = o.offset
+	c.At = time.UnixMilli(o.committedAt)
+	c.Metadata = string(o.metadata)
 	c.Imported = o.followsGap()
 	if o.topicID != [16]byte{} {
 		c.TopicID = bytes.Clone(o.topicID[:])

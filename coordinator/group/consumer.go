@@ -21,7 +21,8 @@ var consumerGroupType = &groupType{records: []recordType{
 }}
 
 func init() {
-	consumerGroupType.load, consumerGroupType.serve = (*State).loadConsumer, (*State).serveConsumer
+	consumerGroupType.load = (*State).loadConsumer
+	consumerGroupType.serve = (*State).serveConsumer
 	register(consumerGroupType)
 }
 
@@ -65,12 +66,14 @@ func newConsumerGroup(epoch int32) *consumerGroup {
 // start makes g the group's state machine and arms its timers.
 func (g *consumerGroup) start(s *State, entry *group) {
 	entry.setMachine(g, &g.machineBase)
-	g.topics.pollTimer.handler, g.assignor = topicPoll{g}, g.assignorName(&s.cfg.Consumer)
+	g.topics.pollTimer.handler = topicPoll{g}
+	g.assignor = g.assignorName(&s.cfg.Consumer)
 	for _, m := range g.sortedMembers() {
 		m.restartClocks(s.now)
 		g.resetSession(s, m)
 		g.updateRevocationTimer(s, m)
 	}
+
 	if len(g.byID) > 0 {
 		s.timers.arm(&g.topics.pollTimer, s.now, fastTopicPollInterval)
 	}
@@ -175,10 +178,12 @@ func (g *consumerGroup) fenceMembers(s *State, departing ...*consumerMember) {
 		g.downgrade(s, departing)
 		return
 	}
+
 	g.bumpEpoch(s)
 	for _, m := range departing {
 		g.removeAndDelete(s, m)
 	}
+
 	g.dropUnusedTopics(s)
 	if len(g.byID) == 0 {
 		s.timers.cancel(&g.topics.pollTimer)

@@ -96,8 +96,11 @@ func (g *consumerGroup) applyClassicJoin(
 	m.armDeadline(s, NotSynced)
 
 	resp := kmsg.NewPtrJoinGroupResponse()
-	resp.Version, resp.MemberID, resp.Generation = j.Version, m.id, m.epoch
-	resp.ProtocolType, resp.Protocol = new(consumerType), &m.protocols[0].name
+	resp.Version = j.Version
+	resp.MemberID = m.id
+	resp.Generation = m.epoch
+	resp.ProtocolType = new(consumerType)
+	resp.Protocol = &m.protocols[0].name
 
 	// The sender may have replaced the last KIP-848 member. If partitions are still moving, that member counts as
 	// departing, so that the classic group starts with a rebalance.
@@ -171,6 +174,7 @@ func (g *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		// and needs this response to learn which.
 		code = m.requestRejoin(s)
 	}
+
 	if code != 0 {
 		s.respond(s.in.Call, syncError(req.Version, code))
 		return
@@ -180,12 +184,14 @@ func (g *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 	if m.deadlineCause == NotSynced {
 		s.timers.cancel(&m.deadlineTimer)
 	}
+
 	g.resetSession(s, m)
 	m.recordRequest(s)
 	s.controls[req.Group].noteSync(m.id)
 
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
-	resp.ProtocolType, resp.Protocol = req.ProtocolType, req.Protocol
+	resp.ProtocolType = req.ProtocolType
+	resp.Protocol = req.Protocol
 	resp.MemberAssignment = g.classicAssignment(m, m.assigned)
 	s.respond(s.in.Call, resp)
 }
@@ -196,6 +202,7 @@ func (g *consumerGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 	if code != 0 {
 		return code
 	}
+
 	g.resetSession(s, m)
 	m.recordRequest(s)
 	if g.needsRejoin(m) {
@@ -278,6 +285,7 @@ func (g *consumerGroup) classicAssignment(m *consumerMember, list []assignedPart
 		subscriptionVersion := int16(binary.BigEndian.Uint16(m.protocols[0].metadata))
 		a.Version = min(max(subscriptionVersion, 0), maxAssignmentVersion)
 	}
+
 	for _, t := range namedPartitions(&g.topics, noCatalog{}, list, assignedPartition.id) {
 		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}

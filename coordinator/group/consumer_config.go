@@ -69,6 +69,7 @@ func (c *groupConfig) apply(values map[string]string) {
 		configHeartbeat:  &c.heartbeatInterval,
 		configAssignment: &c.assignmentInterval,
 	}
+
 	for name, field := range fields {
 		if ms, err := strconv.ParseInt(values[name], 10, 32); err == nil {
 			*field = duration(int32(ms))
@@ -93,9 +94,11 @@ func (s *State) Config(id string) []ConfigEntry {
 		{Name: configHeartbeat, Value: ms(s.cfg.Consumer.HeartbeatInterval)},
 		{Name: configSession, Value: ms(s.cfg.Consumer.SessionTimeout)},
 	}
+
 	for i := range entries {
 		if value, set := overrides[entries[i].Name]; set {
-			entries[i].Value, entries[i].Overridden = value, true
+			entries[i].Value = value
+			entries[i].Overridden = true
 		}
 	}
 	return entries
@@ -107,10 +110,12 @@ func (s *State) MergeConfig(id string, changes map[string]*string, replace bool)
 	if id == "" || len(id) > maxStringBytes {
 		return nil, fmt.Errorf("the group id must be 1 to %d bytes long", maxStringBytes)
 	}
+
 	values := map[string]string{}
 	if !replace {
 		values = decodeConfig(s.table(ConfigRecord)[id])
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		if changes[name] == nil {
 			delete(values, name)
@@ -122,8 +127,10 @@ func (s *State) MergeConfig(id string, changes map[string]*string, replace bool)
 		}
 		values[name] = value
 	}
+
 	c := groupConfig{sessionTimeout: s.cfg.Consumer.SessionTimeout}
-	if c.apply(values); c.heartbeatInterval >= c.sessionTimeout {
+	c.apply(values)
+	if c.heartbeatInterval >= c.sessionTimeout {
 		return nil, fmt.Errorf("%s must be less than %s", configHeartbeat, configSession)
 	}
 	return values, nil
@@ -145,21 +152,25 @@ func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 	var flags string
 	switch name {
 	case configOffload:
-		if value = strings.ToLower(value); value != "true" && value != "false" {
+		value = strings.ToLower(value)
+		if value != "true" && value != "false" {
 			return "", fmt.Errorf("%s must be true or false, not %q", name, displayName(value))
 		}
 		return value, nil
 	case configSession:
-		minValue, maxValue = cfg.MinSessionTimeout, cfg.MaxSessionTimeout
+		minValue = cfg.MinSessionTimeout
+		maxValue = cfg.MaxSessionTimeout
 		flags = " (the sidecars' --group-consumer-min-session-timeout and --group-consumer-max-session-timeout)"
 	case configHeartbeat:
-		minValue, maxValue = cfg.MinHeartbeatInterval, cfg.MaxHeartbeatInterval
+		minValue = cfg.MinHeartbeatInterval
+		maxValue = cfg.MaxHeartbeatInterval
 		flags = " (the sidecars' --group-consumer-min-heartbeat-interval and --group-consumer-max-heartbeat-interval)"
 	case configAssignment:
 		maxValue = maxAssignmentInterval
 	default:
 		return "", fmt.Errorf("unknown group configuration %s", displayName(name))
 	}
+
 	ms, err := strconv.ParseInt(value, 10, 32)
 	if err != nil || ms < minValue.Milliseconds() || ms > maxValue.Milliseconds() {
 		return "", fmt.Errorf("%s must be between %d and %d%s, not %q",
@@ -188,7 +199,8 @@ func encodeConfig(values map[string]string) []byte {
 }
 
 func decodeConfig(value []byte) map[string]string {
-	r, values := newConsumerReader(value), map[string]string{}
+	r := newConsumerReader(value)
+	values := map[string]string{}
 	for n := r.Int32(); n > 0 && r.Ok(); n-- {
 		name := r.String()
 		values[name] = r.String()

@@ -78,10 +78,12 @@ func (g *consumerGroup) addMemberDetails(s *State, m *consumerMember, d *MemberD
 	}
 
 	d.Epoch = m.epoch
-	d.Pattern, d.Topics = m.subscription.pattern, append(d.Topics, m.subscription.names...)
+	d.Pattern = m.subscription.pattern
+	d.Topics = append(d.Topics, m.subscription.names...)
 	d.Partitions = namedPartitions(&g.topics, s.catalog, m.assigned, assignedPartition.id)
 
-	d.SessionTimeout, d.RebalanceTimeout = millis(m.sessionTimer.timeout), millis(m.rebalanceTimeout)
+	d.SessionTimeout = millis(m.sessionTimer.timeout)
+	d.RebalanceTimeout = millis(m.rebalanceTimeout)
 	d.LastSeen = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
 	m.consumerActivity.addTo(d)
 }
@@ -90,16 +92,20 @@ func (g *consumerGroup) addMemberDetails(s *State, m *consumerMember, d *MemberD
 func (g *consumerGroup) addActivity(s *State, m *consumerMember, d *MemberDescription, rebalanceBegan time.Time) {
 	switch {
 	case m.epoch == StaticLeaveEpoch:
-		d.Activity, d.Since = Away, m.changedAt
+		d.Activity = Away
+		d.Since = m.changedAt
 	case m.state == unrevokedPartitions:
-		d.Activity, d.Since = Revoking, m.changedAt
+		d.Activity = Revoking
+		d.Since = m.changedAt
 		d.Moving = namedPartitions(&g.topics, s.catalog, m.revoking, assignedPartition.id)
 	case m.state == unreleasedPartitions:
 		missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return g.owners[p] == m })
-		d.Activity, d.Since = Expecting, m.changedAt
+		d.Activity = Expecting
+		d.Since = m.changedAt
 		d.Moving = namedPartitions(&g.topics, s.catalog, missing, partitionID.id)
 	case m.epoch < g.epoch:
-		d.Activity, d.Since = NotNotified, rebalanceBegan
+		d.Activity = NotNotified
+		d.Since = rebalanceBegan
 	}
 }
 
@@ -112,7 +118,8 @@ func (g *consumerGroup) explainRejection(_ *State, req kmsg.Request, reason Reje
 
 // describeConsumerGroups handles ConsumerGroupDescribe (GroupMetadataManager.consumerGroupDescribe).
 func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescribeRequest) {
-	resp, budget := req.ResponseKind().(*kmsg.ConsumerGroupDescribeResponse), in.responseBudget()
+	resp := req.ResponseKind().(*kmsg.ConsumerGroupDescribeResponse)
+	budget := in.responseBudget()
 	for _, id := range req.Groups {
 		d := kmsg.NewConsumerGroupDescribeResponseGroup()
 		d.Group = id
@@ -126,7 +133,8 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 			d.ErrorCode = errServer
 		default:
 			*budget -= g.describedSize()
-			if g.describe(s, &d, budget); req.IncludeAuthorizedOperations {
+			g.describe(s, &d, budget)
+			if req.IncludeAuthorizedOperations {
 				d.AuthorizedOperations = groupOperations
 			}
 		}
@@ -141,7 +149,9 @@ func (g *consumerGroup) describedSize() int { return 64 + g.bytes + 16*len(g.own
 
 // describe fills in the group's description, and charges the topic entries to the response budget.
 func (g *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, budget *int) {
-	d.State, d.Epoch, d.AssignmentEpoch = g.state(), g.epoch, g.assignmentEpoch
+	d.State = g.state()
+	d.Epoch = g.epoch
+	d.AssignmentEpoch = g.assignmentEpoch
 	d.AssignorName = g.assignorName(&s.cfg.Consumer)
 
 	for _, m := range g.sortedMembers() {

@@ -41,7 +41,10 @@ func (g *consumerGroup) mayDowngrade(s *State, departing []*consumerMember) bool
 // way, because the record of their departure is what makes the next active sidecar resume the rebalance.
 func (g *consumerGroup) asClassic(departing []*consumerMember) *classicGroup {
 	c := newClassicGroup()
-	c.state, c.generation, c.protocolType = stable, g.epoch, new(consumerType)
+	c.state = stable
+	c.generation = g.epoch
+	c.protocolType = new(consumerType)
+
 	for _, m := range g.sortedMembers() {
 		if !slices.Contains(departing, m) {
 			c.add(&member{

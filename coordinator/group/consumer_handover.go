@@ -57,6 +57,7 @@ func (e Editor) FenceUnrevoked(id string, members []string) {
 	departing := slices.DeleteFunc(g.sortedMembers(), func(m *consumerMember) bool {
 		return !slices.Contains(members, m.id)
 	})
+
 	for _, m := range departing {
 		g.addCause(e.s, NotRevoked, &m.identity, m.rebalanceTimeout, nil)
 	}

@@ -93,7 +93,8 @@ func (g *consumerGroup) handleLeave(
 	if rejected != nil {
 		return rejected
 	}
-	resp.MemberID, resp.MemberEpoch = &hb.MemberID, hb.MemberEpoch
+	resp.MemberID = &hb.MemberID
+	resp.MemberEpoch = hb.MemberEpoch
 
 	if hb.MemberEpoch == StaticLeaveEpoch {
 		// Its assigned partitions wait for its successor. Those that it was revoking are free now.

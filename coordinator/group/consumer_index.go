@@ -57,9 +57,11 @@ func (g *consumerGroup) indexAssignment(m *consumerMember) {
 	if g.isReconciled(m) {
 		g.reconciledCount++
 	}
+
 	for _, p := range m.assigned {
 		g.owners[p.partitionID] = m
 	}
+
 	for _, p := range m.revoking {
 		g.owners[p.partitionID] = m
 	}

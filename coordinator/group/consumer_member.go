@@ -73,7 +73,8 @@ func (m *consumerMember) owned() []assignedPartition {
 // assignmentEpochOf returns the epoch at which a partition was assigned to the member, and whether the member owns it.
 // Partitions pending revocation count as owned.
 func (m *consumerMember) assignmentEpochOf(p partitionID) (since int32, own bool) {
-	if since, own = findOwned(m.assigned, p); own {
+	since, own = findOwned(m.assigned, p)
+	if own {
 		return since, true
 	}
 	return findOwned(m.revoking, p)

@@ -14,7 +14,8 @@ const minConsumerCommitVersion = 9
 // validateCommit implements offsetPolicy (ConsumerGroup.validateOffsetCommit). A client outside the group may commit
 // only while the group is empty. A member may use an older epoch for partitions that it already had then.
 func (g *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int32) int16 {
-	m, req := g.byID[id], s.in.Request.(*kmsg.OffsetCommitRequest)
+	m := g.byID[id]
+	req := s.in.Request.(*kmsg.OffsetCommitRequest)
 	switch {
 	case epoch < 0 && len(g.byID) == 0:
 		return 0
@@ -27,6 +28,7 @@ func (g *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int
 	case epoch < m.epoch && !m.hasOwnedSince(&s.in, req, epoch):
 		return m.staleError()
 	}
+
 	m.lastPoll = s.now
 	m.recordRequest(s)
 	return 0
@@ -87,6 +89,7 @@ func (g *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 	if isOutsideGroup || wasRemoved {
 		return 0
 	}
+
 	switch m := g.byID[stringOrEmpty(id)]; {
 	case m == nil:
 		return errUnknownMember

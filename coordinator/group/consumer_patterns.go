@@ -25,11 +25,13 @@ func checkPattern(pattern string) *rejection {
 		return rejectf(errInvalidPattern, "the subscription pattern is longer than %d bytes", maxStringBytes).
 			withHint("shorten the pattern")
 	}
+
 	if countNonASCII(pattern) > maxNonASCII {
 		return rejectf(errInvalidPattern,
 			"the subscription pattern has more than %d non-ASCII characters or classes", maxNonASCII).
 			withHint("remove them: topic names are always ASCII")
 	}
+
 	switch parsed, err := syntax.Parse(pattern, syntax.Perl); {
 	case err != nil:
 		return rejectf(errInvalidPattern,

@@ -37,6 +37,7 @@ func classicProfile(
 		protocols:        protocols,
 		sessionTimeout:   session,
 	}
+
 	if stringOrEmpty(metadata.Rack) != "" {
 		p.rack = metadata.Rack
 	}
@@ -59,6 +60,7 @@ func (hb *heartbeatRequest) profileFor(m *consumerMember, id string) profile {
 		rebalanceTimeout: old.rebalanceTimeout,
 		subscription:     hb.subscriptionAfter(old.subscription),
 	}
+
 	if hb.ServerAssignor != nil {
 		p.assignor = *hb.ServerAssignor
 	}
@@ -113,6 +115,7 @@ func (g *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *re
 	if m != nil {
 		growth -= m.size()
 	}
+
 	if m == nil && len(g.byID) >= s.cfg.Consumer.MaxSize {
 		return rejectf(errMaxSize, "the group has reached --group-consumer-max-size").
 			withHint("stop some members, or raise the limit")
@@ -120,6 +123,7 @@ func (g *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *re
 	if rejected := g.topics.checkLimits(p.subscription); rejected != nil {
 		return rejected
 	}
+
 	switch {
 	case p.size() > maxProfileBytes:
 		// This is Kafka's error code for a record that is too large.

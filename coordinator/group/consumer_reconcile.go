@@ -94,6 +94,7 @@ func (g *consumerGroup) grant(m *consumerMember, kept []assignedPartition, wante
 		state:    memberStable,
 		assigned: make([]assignedPartition, 0, len(wanted)),
 	}
+
 	for _, p := range wanted {
 		since, isKept := findOwned(kept, p)
 		switch {

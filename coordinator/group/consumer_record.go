@@ -84,8 +84,10 @@ func decodeProfile(id string, value []byte) (p profile, ok bool) {
 	p.instance = r.NullableString()
 	p.clientID = r.String()
 	p.clientHost = r.String()
-	p.rack, p.assignor = r.NullableString(), r.String()
-	p.rebalanceTimeout, p.sessionTimeout = duration(r.Int32()), duration(r.Int32())
+	p.rack = r.NullableString()
+	p.assignor = r.String()
+	p.rebalanceTimeout = duration(r.Int32())
+	p.sessionTimeout = duration(r.Int32())
 
 	pattern := string(r.NullableBytes())
 	var names []string
@@ -162,7 +164,8 @@ func (m *consumerMember) encodeOwned() []byte {
 // decodeOwned is the inverse of encodeOwned, and reports whether the value was readable.
 func (m *consumerMember) decodeOwned(value []byte) bool {
 	r := newConsumerReader(value)
-	m.epoch, m.previousEpoch = r.Int32(), r.Int32()
+	m.epoch = r.Int32()
+	m.previousEpoch = r.Int32()
 	m.state = min(memberState(r.Int8()), unreleasedPartitions)
 	m.lastChangeRequest = requestID{r.Uuid(), uint64(r.Int64())}
 	m.assigned = readAssigned(&r)
@@ -186,6 +189,7 @@ func (t *groupTopic) encode() []byte {
 	if t == nil {
 		return nil
 	}
+
 	dst := append(newConsumerValue(24+8*len(t.patternHashes)), t.id[:]...)
 	dst = kbin.AppendInt32(dst, t.partitions)
 	dst = kbin.AppendInt32(dst, int32(len(t.patternHashes)))
@@ -231,6 +235,7 @@ func decodeConsumerGroup(entry *group) *consumerGroup {
 		g.groupEpochs = groupEpochs{epoch: r.Int32(), assignmentEpoch: r.Int32()}
 		g.stateTimestamp = r.Int64()
 	}
+
 	values := entry.records.perMember
 	byName := func(a, b memberKey) int { return cmp.Compare(a.member, b.member) }
 	for _, key := range slices.SortedFunc(maps.Keys(values), byName) {

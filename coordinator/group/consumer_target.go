@@ -136,7 +136,8 @@ func (g *consumerGroup) assignmentWait(s *State) time.Duration {
 
 // assignorName returns the assignor that most members prefer, or else the first configured one.
 func (g *consumerGroup) assignorName(cfg *ConsumerConfig) string {
-	best, maxVotes := cfg.Assignors[0], 0
+	best := cfg.Assignors[0]
+	maxVotes := 0
 	for _, name := range cfg.Assignors {
 		votes := 0
 		for _, m := range g.byID {
@@ -145,7 +146,8 @@ func (g *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 			}
 		}
 		if votes > maxVotes {
-			best, maxVotes = name, votes
+			best = name
+			maxVotes = votes
 		}
 	}
 	return best

@@ -167,12 +167,14 @@ func (gt *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
 				withHint("split the members into several groups")
 		}
 	}
+
 	names := len(gt.nameRefs)
 	for _, name := range sub.names {
 		if gt.nameRefs[name] == 0 {
 			names++
 		}
 	}
+
 	if names > maxGroupTopics {
 		return rejectf(errMaxSize, "the group would subscribe to more than %d topics", maxGroupTopics).
 			withHint("split the topics into several groups")
@@ -294,12 +296,14 @@ func (gt *groupTopics) refresh(catalog Catalog, mode patternMode) topicChanges {
 			compare(name, gt.latest(catalog, name, hashes[name]))
 		}
 	}
+
 	for name := range hashes {
 		isNamed := gt.nameRefs[name] > 0
 		if !isNamed {
 			compare(name, gt.latest(catalog, name, hashes[name]))
 		}
 	}
+
 	for name := range gt.byName {
 		isSubscribed := gt.nameRefs[name] > 0 || hashes[name] != nil
 		if !isSubscribed {

@@ -88,6 +88,7 @@ func (c *classicGroup) upgradeMember(m *member) (*upgradedMember, *rejection) {
 	if err == nil && len(m.assignment) > 0 {
 		err = assignment.ReadFrom(m.assignment)
 	}
+
 	if err != nil {
 		return nil, rejectf(errGroupNotFound,
 			"cannot decode the subscription or assignment of %s, which uses the classic protocol", m.name()).

@@ -78,6 +78,7 @@ func (g *consumerGroup) findMember(id string, instance *string) (*consumerMember
 		}
 		return nil, unknownMember(id)
 	}
+
 	switch m := g.static[*instance]; {
 	case m == nil:
 		return nil, unknownMember(*instance)
@@ -136,6 +137,7 @@ func (m *consumerMember) mayUsePreviousEpoch(hb *heartbeatRequest) bool {
 	if hb.MemberEpoch > m.epoch || hb.MemberEpoch != m.previousEpoch {
 		return false
 	}
+
 	for _, t := range hb.Topics {
 		for _, p := range t.Partitions {
 			// Partitions pending revocation count as owned, because the member may have missed that response too.

@@ -119,6 +119,7 @@ func (c *control) removeMembers(s *State, reason string, matches func(member str
 			leaving = append(leaving, kmsg.LeaveGroupRequestMember{MemberID: m.id, InstanceID: m.instance, Reason: &reason})
 		}
 	}
+
 	if len(leaving) > 0 {
 		c.group.machine().leave(s, leaving)
 	}

@@ -165,6 +165,7 @@ func (s *State) Describe(id string, topics Topics) (Description, bool) {
 	if g == nil || !g.exists() {
 		return Description{}, false
 	}
+
 	m := g.machine()
 	info := m.info()
 	d := Description{
@@ -181,13 +182,16 @@ func (s *State) Describe(id string, topics Topics) (Description, bool) {
 		Control:      s.controls[id].describe(),
 		captured:     s.captureOffsets(g, topics),
 	}
+
 	if info.stateTimestamp > 0 {
 		d.Since = time.UnixMilli(info.stateTimestamp)
 	}
+
 	if g.runtime != nil && g.runtime.rebalance != nil {
 		d.Began = g.runtime.rebalance.Began
 		d.Causes = append(append(d.Causes, g.runtime.rebalance.Causes...), g.runtime.causes...)
 	}
+
 	for member := range m.eachMember() {
 		d.Members = append(d.Members, MemberDescription{
 			MemberName: member.name(),
@@ -196,6 +200,7 @@ func (s *State) Describe(id string, topics Topics) (Description, bool) {
 			Partitions: []TopicPartitions{},
 		})
 	}
+
 	m.addDetails(s, &d)
 	return d, true
 }
@@ -211,8 +216,10 @@ func (d *Description) Decode() {
 		if m.assignment != nil {
 			m.Partitions = Assignment(m.assignment)
 		}
-		m.subscription, m.assignment = nil, nil
+		m.subscription = nil
+		m.assignment = nil
 	}
+
 	for at, o := range visibleOffsets(d.captured) {
 		d.Offsets = append(d.Offsets, OffsetDescription{
 			Topic:     at.Topic,

@@ -77,7 +77,9 @@ func (s *State) Info(id string) Info {
 	if entry == nil || !entry.exists() {
 		return Info{}
 	}
-	info, control := entry.machine().info(), s.controls[id]
+
+	info := entry.machine().info()
+	control := s.controls[id]
 	g, isConsumer := entry.machine().(*consumerGroup)
 	return Info{
 		Exists:           true,
@@ -121,9 +123,11 @@ func (s *State) GroupTopics(id string) (committed, subscribed []string) {
 	if g == nil {
 		return nil, nil
 	}
+
 	for t := range g.allTopics() {
 		committed = append(committed, t.name())
 	}
+
 	subscribed = slices.Compact(slices.Sorted(g.machine().subscription()))
 	return slices.DeleteFunc(committed, s.isLocalTopic), slices.DeleteFunc(subscribed, s.isLocalTopic)
 }
@@ -258,6 +262,7 @@ func (e Editor) storeOffset(id string, o Offset, source offsetSource) bool {
 	if !o.isValid() {
 		return false
 	}
+
 	c := &committedOffset{
 		offset:      o.Offset,
 		leaderEpoch: o.LeaderEpoch,
@@ -267,10 +272,12 @@ func (e Editor) storeOffset(id string, o Offset, source offsetSource) bool {
 		imported:    source != fromSidecars,
 		ownCopy:     source == fromOwnTransaction,
 	}
+
 	e.s.incarnation(o.Topic, o.TopicID).stamp(c, o.Index)
 	if o.TopicID != [16]byte{} {
 		c.idConfirmedAt = c.committedAt
 	}
+
 	e.s.put(e.s.partitionOf(id), appendOffsetKey(nil, id, o.Topic, o.Index), c.encode())
 	return true
 }
@@ -304,6 +311,7 @@ func (e Editor) DeleteGroup(id string) {
 			partitions = append(partitions, Partition{t.name(), p.partition})
 		}
 	}
+
 	for _, p := range partitions {
 		e.markGap(id, p)
 	}
@@ -325,6 +333,7 @@ func (e Editor) RemoveMembers(id, reason string) {
 			MemberID: member.id, InstanceID: member.instance, Reason: &reason,
 		})
 	}
+
 	if len(leaving) == 0 {
 		return
 	}
@@ -345,11 +354,14 @@ func (e Editor) Touch(id, member string) {
 // StampCluster is called when a group that was imported from one cluster is imported from another. Offsets without a
 // cluster or topic id, as earlier versions wrote them, are stamped with the first.
 func (e Editor) StampCluster(id, from, to string) {
-	s, fromHash, toHash := e.s, api.HashClusterID(from), api.HashClusterID(to)
+	s := e.s
+	fromHash := api.HashClusterID(from)
+	toHash := api.HashClusterID(to)
 	clusterChanged := fromHash != 0 && toHash != 0 && fromHash != toHash
 	if !clusterChanged || s.snapshots == nil || s.groups[id] == nil {
 		return
 	}
+
 	topics, _ := s.GroupTopics(id)
 	s.rewriteOffsets(s.groups[id], topics, func(c *committedOffset, _ int32) bool {
 		unstamped := c.clusterHash == 0 && c.topicID == [16]byte{} && !c.hasFirstRecord

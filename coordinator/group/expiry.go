@@ -39,12 +39,14 @@ func (w *sweep) expire(s *State) {
 func (w *sweep) next() (id string, ok bool) {
 	if len(w.batch) == 0 && w.groups != nil {
 		for id, more := w.groups.Next(); more; id, more = w.groups.Next() {
-			if w.batch = append(w.batch, id); len(w.batch) == maxSweepChecks {
+			w.batch = append(w.batch, id)
+			if len(w.batch) == maxSweepChecks {
 				break
 			}
 		}
 		slices.Sort(w.batch)
 	}
+
 	if len(w.batch) == 0 {
 		w.groups = nil
 		return "", false
@@ -55,7 +57,9 @@ func (w *sweep) next() (id string, ok bool) {
 // done advances past the group that next returned.
 func (w *sweep) done() {
 	w.batch = w.batch[1:]
-	w.started, w.topic, w.partition = false, "", 0
+	w.started = false
+	w.topic = ""
+	w.partition = 0
 }
 
 // expireOffsets runs one part of a sweep. It removes expired offsets, and Empty groups that have no offsets left
@@ -66,12 +70,14 @@ func (s *State) expireOffsets() {
 		s.sweep.groups = s.Walk()
 		id, ok = s.sweep.next()
 	}
+
 	for checks := 0; ok && checks < maxSweepChecks && len(s.effects.Records) < maxSweepRecords; id, ok = s.sweep.next() {
 		g := s.groups[id]
 		checks++
 		if g != nil && g.exists() {
 			checked, finished := s.expireGroup(g, maxSweepChecks-checks)
-			if checks += checked; !finished {
+			checks += checked
+			if !finished {
 				break
 			}
 		} else if g != nil {
@@ -79,10 +85,12 @@ func (s *State) expireOffsets() {
 		}
 		s.sweep.done()
 	}
+
 	if _, more := s.sweep.next(); more {
 		s.timers.arm(&s.sweepTimer, s.now, 0)
 		return
 	}
+
 	s.sweep = sweep{}
 	s.timers.arm(&s.sweepTimer, s.now, s.cfg.OffsetsRetentionCheck)
 }
@@ -91,13 +99,16 @@ func (s *State) expireOffsets() {
 // the group.
 func (s *State) expireGroup(g *group, checks int) (checked int, finished bool) {
 	if !s.sweep.started {
-		s.sweep.started, s.sweep.partition = true, math.MinInt32
+		s.sweep.started = true
+		s.sweep.partition = math.MinInt32
 		s.storeLastUsed(g)
 	}
 	if s.controls[g.id].isPending() { // a paused Kafka Streams group has no members
 		return 0, true
 	}
-	if checked, finished = s.expireGroupOffsets(g, checks); !finished || !g.offsets.empty() {
+
+	checked, finished = s.expireGroupOffsets(g, checks)
+	if !finished || !g.offsets.empty() {
 		return checked, finished
 	}
 	if g.machine().info().idle {
@@ -113,14 +124,18 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 	if !expire {
 		return 0, true
 	}
-	now, retention := s.now.UnixMilli(), s.cfg.OffsetsRetention.Milliseconds()
+
+	now := s.now.UnixMilli()
+	retention := s.cfg.OffsetsRetention.Milliseconds()
 	lastUsed := s.lastUsed(g)
 	budget := maxSweepRecords - len(s.effects.Records)
 	var keys [][]byte
 	finished = true
+
 	for t, p := range g.offsetsFrom(s.sweep.topic, s.sweep.partition) {
 		if checked >= checks || len(keys) >= budget {
-			s.sweep.topic, s.sweep.partition = t.name(), p.partition
+			s.sweep.topic = t.name()
+			s.sweep.partition = p.partition
 			finished = false
 			break
 		}
@@ -129,6 +144,7 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 			continue
 		}
 		o, ok := decodeOffset(p.value)
+
 		// Unlike Kafka: any use of the group counts, so offsets that are read but rarely committed do not expire.
 		// A commit or import after the group became empty also restarts the retention period.
 		// After a clean stop has released the group, fetches do not count until its next join or commit.
@@ -136,6 +152,7 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 			keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
 		}
 	}
+
 	for _, key := range keys {
 		s.deleteOffset(g, key)
 	}
@@ -176,6 +193,7 @@ func (s *State) storeLastUsed(g *group) {
 	if g.lastUsed-g.storedLastUsed() < resolution {
 		return
 	}
+
 	for _, p := range g.allOffsets() {
 		if o, ok := decodeOffset(p.value); ok && g.lastUsed-o.committedAt >= resolution {
 			value := kbin.AppendInt16(nil, lastUsedVersion)

@@ -47,6 +47,7 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 	if s.cfg.LocalOffsetsTopic {
 		f.offsetsTopicID, _, _ = in.Topics.Topic(OffsetsTopic)
 	}
+
 	if req.Version >= 8 {
 		resp.Groups = make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 		for i := range req.Groups {
@@ -57,6 +58,7 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 		s.respond(in.Call, resp)
 		return
 	}
+
 	one := kmsg.OffsetFetchRequestGroup{Group: req.Group, MemberEpoch: -1}
 	if req.Topics != nil {
 		one.Topics = make([]kmsg.OffsetFetchRequestGroupTopic, len(req.Topics))
@@ -64,11 +66,13 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 			one.Topics[i] = kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions}
 		}
 	}
+
 	topics, code := s.fetchGroup(f, &one)
 	if code != 0 {
 		s.respond(in.Call, api.ErrorResponse(req, code))
 		return
 	}
+
 	resp.Topics = make([]kmsg.OffsetFetchResponseTopic, len(topics))
 	for i, t := range topics {
 		resp.Topics[i].Topic = t.Topic
@@ -88,10 +92,13 @@ func (s *State) fetchGroup(
 	if req.Topics == nil && f.version >= 2 {
 		return s.fetchAll(f, req)
 	}
-	g, budget := s.findAndTouch(req.Group), *f.budget
+
+	g := s.findAndTouch(req.Group)
+	budget := *f.budget
 	if code := g.machine().validateFetch(req.MemberID, req.MemberEpoch); code != 0 {
 		return nil, code
 	}
+
 	topics := make([]kmsg.OffsetFetchResponseGroupTopic, len(req.Topics))
 	for i := range req.Topics {
 		t := &req.Topics[i]
@@ -114,18 +121,21 @@ func (s *State) fetchGroup(
 		topics[i].Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, len(t.Partitions))
 		for j, n := range t.Partitions {
 			p := &topics[i].Partitions[j]
-			p.Partition, p.ErrorCode = n, found.errorCode
+			p.Partition = n
+			p.ErrorCode = found.errorCode
 			var value []byte
 			if offsets != nil {
 				value = offsets.value(n)
 			}
 			f.fill(p, value, found.id, current)
 		}
-		if budget -= topicSize(&topics[i]); budget < 0 {
+		budget -= topicSize(&topics[i])
+		if budget < 0 {
 			return nil, errServer
 		}
 		s.controls[req.Group].noteFetch(s, req, found.name, t.Partitions)
 	}
+
 	*f.budget = budget
 	return topics, 0
 }
@@ -138,6 +148,7 @@ func (s *State) fetchAll(
 	if code := g.machine().validateFetch(req.MemberID, req.MemberEpoch); code != 0 {
 		return nil, code
 	}
+
 	all, cached := f.allOffsets[req.Group]
 	if !cached {
 		all.topics = []kmsg.OffsetFetchResponseGroupTopic{}
@@ -154,9 +165,11 @@ func (s *State) fetchAll(
 		}
 		f.allOffsets[req.Group] = all
 	}
+
 	if all.size > *f.budget {
 		return nil, errServer
 	}
+
 	*f.budget -= all.size
 	return all.topics, 0
 }
@@ -169,11 +182,14 @@ func (f *offsetFetch) topicOffsets(offsets *topicOffsets) (t kmsg.OffsetFetchRes
 	if current.id == [16]byte{} && f.AcceptUnknownTopics {
 		t.TopicID = offsets.storedID()
 	}
+
 	if f.version >= 10 {
-		if t.Topic = ""; t.TopicID == [16]byte{} {
+		t.Topic = ""
+		if t.TopicID == [16]byte{} {
 			return t, false
 		}
 	}
+
 	t.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, 0, offsets.list.len())
 	for o := range offsets.all() {
 		p := kmsg.OffsetFetchResponseGroupTopicPartition{Partition: o.partition}
@@ -198,7 +214,8 @@ func (t *topicOffsets) storedID() (id [16]byte) {
 	newest := int64(math.MinInt64)
 	for o := range t.all() {
 		if c, ok := decodeOffset(o.value); ok && c.topicID != [16]byte{} && c.committedAt > newest {
-			id, newest = c.topicID, c.committedAt
+			id = c.topicID
+			newest = c.committedAt
 		}
 	}
 	return id
@@ -212,17 +229,22 @@ var noMetadata string
 func (f *offsetFetch) fill(
 	p *kmsg.OffsetFetchResponseGroupTopicPartition, value []byte, requestedID [16]byte, current incarnation,
 ) bool {
-	p.Offset, p.LeaderEpoch, p.Metadata = -1, -1, &noMetadata
+	p.Offset = -1
+	p.LeaderEpoch = -1
+	p.Metadata = &noMetadata
 	if value == nil {
 		return false
 	}
+
 	c, ok := decodeOffset(value)
 	mismatched := requestedID != [16]byte{} && c.topicID != [16]byte{} && requestedID != c.topicID
 	otherLog := f.offsetsTopicID != [16]byte{} && current.id == f.offsetsTopicID && c.topicID != f.offsetsTopicID
 	if !ok || mismatched || otherLog || current.replaces(&c, p.Partition) {
 		return false
 	}
-	p.Offset, p.LeaderEpoch = c.offset, c.leaderEpoch
+
+	p.Offset = c.offset
+	p.LeaderEpoch = c.leaderEpoch
 	if len(c.metadata) > 0 {
 		p.Metadata = f.internMetadata(c.metadata)
 	}
@@ -237,6 +259,7 @@ func (f *offsetFetch) internMetadata(metadata []byte) *string {
 	if f.metadata == nil {
 		f.metadata = map[*byte]*string{}
 	}
+
 	m := string(metadata)
 	f.metadata[&metadata[0]] = &m
 	return &m

@@ -51,7 +51,8 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 			continue
 		}
 		seen[id] = true
-		code, g := int16(0), s.findAndLoad(id)
+		code := int16(0)
+		g := s.findAndLoad(id)
 		switch {
 		case g == nil:
 			if !s.duplicate {
@@ -71,6 +72,7 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 		}
 		resp.Groups = append(resp.Groups, d)
 	}
+
 	s.recordSession(&in.Client)
 	s.respond(in.Call, resp)
 }
@@ -82,6 +84,7 @@ func (s *State) deleteGroup(g *group) {
 	for t, p := range g.allOffsets() {
 		keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
 	}
+
 	for _, key := range keys {
 		s.put(g.partition, key, nil)
 	}
@@ -92,7 +95,8 @@ func (s *State) deleteGroup(g *group) {
 // GroupMetadata tombstone, which is what makes Burrow forget it.
 func (s *State) deleteEmptyGroup(g *group) {
 	recorded := g.record(keyGroup) != nil
-	if s.deleteGroupRecords(g); !recorded {
+	s.deleteGroupRecords(g)
+	if !recorded {
 		s.putGroupRecord(g, keyGroup, nil)
 	}
 }
@@ -105,6 +109,7 @@ func (s *State) deleteGroupRecords(g *group) {
 		g.runtime.impl.stop(s)
 		g.runtime = nil
 	}
+
 	for _, k := range slices.Backward(groupTypes) {
 		s.deleteRecords(g, k)
 	}

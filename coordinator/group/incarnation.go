@@ -34,7 +34,8 @@ type incarnation struct {
 func (s *State) incarnation(name string, id [16]byte) incarnation {
 	t := incarnation{id: id}
 	if s.snapshots != nil && !s.isLocalTopic(name) {
-		t.clusterHash, t.snapshot = s.snapshots.ClusterHash(), s.snapshots.Snapshot(name)
+		t.clusterHash = s.snapshots.ClusterHash()
+		t.snapshot = s.snapshots.Snapshot(name)
 	}
 	return t
 }
@@ -51,12 +52,16 @@ func (t incarnation) isCurrent() bool {
 
 // stamp marks an offset as one of this incarnation.
 func (t incarnation) stamp(c *committedOffset, partition int32) {
-	c.topicID, c.clusterHash, c.hasFirstRecord = t.id, t.clusterHash, false
+	c.topicID = t.id
+	c.clusterHash = t.clusterHash
+	c.hasFirstRecord = false
 	if !t.isCurrent() {
 		c.clusterHash = t.snapshot.Cluster
 	}
+
 	if log := t.snapshot.Log(partition); log != nil && t.id == [16]byte{} {
-		c.firstRecord, c.hasFirstRecord = log.First, true
+		c.firstRecord = log.First
+		c.hasFirstRecord = true
 	}
 }
 
@@ -142,7 +147,9 @@ func (s *State) noteUnverified(id, name string, t incarnation) {
 	if s.snapshots == nil || s.isLocalTopic(name) {
 		return
 	}
-	u, now := s.unverified[name], s.now.UnixMilli()
+
+	u := s.unverified[name]
+	now := s.now.UnixMilli()
 	if u == nil {
 		if s.unverified == nil {
 			s.unverified = map[string]*unverifiedCommits{}
@@ -150,6 +157,7 @@ func (s *State) noteUnverified(id, name string, t incarnation) {
 		u = &unverifiedCommits{baseSnapshot: t.snapshot, since: now, lastCommitByGroup: map[string]int64{}}
 		s.unverified[name] = u
 	}
+
 	u.lastCommitByGroup[id] = now
 
 	contradictsSnapshot := t.snapshot != nil && t.snapshot.ID != t.id
@@ -171,6 +179,7 @@ func (e Editor) Verify(refreshed []string) {
 			delete(s.unverified, name)
 		}
 	}
+
 	for name, u := range s.unverified {
 		snapshot := s.snapshots.Snapshot(name)
 		if snapshot == nil || snapshot == u.baseSnapshot {

@@ -27,7 +27,8 @@ func (s *State) refersToLocalTopic(name string, id [16]byte, topics Topics) bool
 // UsesOnlyLocalTopic reports whether a request refers to the local offsets topic and no other.
 func (s *State) UsesOnlyLocalTopic(req kmsg.Request, topics Topics) bool {
 	fetch, _ := req.(*kmsg.OffsetFetchRequest)
-	local, others := 0, len(fetchAllGroups(fetch))
+	local := 0
+	others := len(fetchAllGroups(fetch))
 	count := func(t api.Topic) {
 		if s.refersToLocalTopic(t.Name, t.ID, topics) {
 			local++
@@ -35,6 +36,7 @@ func (s *State) UsesOnlyLocalTopic(req kmsg.Request, topics Topics) bool {
 			others++
 		}
 	}
+
 	api.EachTopic(req, count)
 	for _, name := range TopicsOf(req, topics) {
 		count(api.Topic{Name: name})
@@ -48,14 +50,18 @@ func (s *State) UsesOnlyLocalTopic(req kmsg.Request, topics Topics) bool {
 func (s *State) SplitLocal(req kmsg.Request, topics Topics) (own, rest kmsg.Request) {
 	switch req := req.(type) {
 	case *kmsg.OffsetCommitRequest:
-		local, upstream := *req, *req
-		local.MemberID, local.InstanceID, local.Generation = "", nil, -1
+		local := *req
+		upstream := *req
+		local.MemberID = ""
+		local.InstanceID = nil
+		local.Generation = -1
 		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetCommitRequestTopic) bool {
 			return s.refersToLocalTopic(t.Topic, t.TopicID, topics)
 		})
 		return nonEmptyParts(req, &local, &upstream, len(local.Topics), len(upstream.Topics))
 	case *kmsg.OffsetDeleteRequest:
-		local, upstream := *req, *req
+		local := *req
+		upstream := *req
 		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool {
 			return s.isLocalTopic(t.Topic)
 		})
@@ -67,7 +73,8 @@ func (s *State) SplitLocal(req kmsg.Request, topics Topics) (own, rest kmsg.Requ
 }
 
 func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (_, _ kmsg.Request) {
-	local, upstream := *req, *req
+	local := *req
+	upstream := *req
 	switch whole := fetchAllGroups(req); {
 	case len(whole) > 0:
 		return s.localTopicFetch(req.Version, whole[0], topics), req
@@ -79,12 +86,15 @@ func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (_, _ km
 	case len(req.Groups) != 1:
 		return nil, req
 	}
+
 	local.Groups = []kmsg.OffsetFetchRequestGroup{{Group: req.Groups[0].Group, MemberEpoch: -1}}
 	upstream.Groups = slices.Clone(req.Groups)
 	own, rest := api.Partition(req.Groups[0].Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool {
 		return s.refersToLocalTopic(t.Topic, t.TopicID, topics)
 	})
-	local.Groups[0].Topics, upstream.Groups[0].Topics = own, rest
+
+	local.Groups[0].Topics = own
+	upstream.Groups[0].Topics = rest
 	return nonEmptyParts(req, &local, &upstream, len(own), len(rest))
 }
 
@@ -93,15 +103,18 @@ func (s *State) localTopicFetch(version int16, id string, topics Topics) kmsg.Re
 	if g := s.groups[id]; !s.cfg.LocalOffsetsTopic || g == nil || g.topic(OffsetsTopic) == nil {
 		return nil
 	}
+
 	t := kmsg.OffsetFetchRequestGroupTopic{Topic: OffsetsTopic}
 	t.TopicID, _, _ = topics.Topic(OffsetsTopic)
 	for p := range s.groups[id].topic(OffsetsTopic).all() {
 		t.Partitions = append(t.Partitions, p.partition)
 	}
+
 	if version < 8 {
 		old := kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions}
 		return &kmsg.OffsetFetchRequest{Version: version, Group: id, Topics: []kmsg.OffsetFetchRequestTopic{old}}
 	}
+
 	g := kmsg.OffsetFetchRequestGroup{Group: id, MemberEpoch: -1, Topics: []kmsg.OffsetFetchRequestGroupTopic{t}}
 	return &kmsg.OffsetFetchRequest{Version: version, Groups: []kmsg.OffsetFetchRequestGroup{g}}
 }
@@ -135,7 +148,8 @@ func MergeLocal(relayed, local kmsg.Response) kmsg.Response {
 		whole.Topics = append(whole.Topics, local.(*kmsg.OffsetCommitResponse).Topics...)
 	case *kmsg.OffsetDeleteResponse:
 		part := local.(*kmsg.OffsetDeleteResponse)
-		whole.Topics, whole.ErrorCode = append(whole.Topics, part.Topics...), cmp.Or(whole.ErrorCode, part.ErrorCode)
+		whole.Topics = append(whole.Topics, part.Topics...)
+		whole.ErrorCode = cmp.Or(whole.ErrorCode, part.ErrorCode)
 	case *kmsg.OffsetFetchResponse:
 		part := local.(*kmsg.OffsetFetchResponse)
 		switch {

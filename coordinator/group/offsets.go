@@ -22,7 +22,9 @@ func (in *Input) topicByName(name string) (t resolvedTopic) {
 	id, partitions, known := in.Topics.Topic(name)
 	switch {
 	case known:
-		t.id, t.partitions, t.confirmed = id, partitions, !in.AcceptUnknownTopics
+		t.id = id
+		t.partitions = partitions
+		t.confirmed = !in.AcceptUnknownTopics
 		if in.AcceptUnknownTopics {
 			t.partitions = -1 // it may have grown since
 		}
@@ -44,11 +46,13 @@ func (in *Input) topicByID(g *group, id [16]byte) (t resolvedTopic) {
 		t.errorCode = errUnknownTopicID
 		return t
 	}
+
 	if name, known := in.Topics.TopicName(id); known {
 		t = in.topicByName(name)
 		t.id = id
 		return t
 	}
+
 	if in.AcceptUnknownTopics && g != nil {
 		name, known := g.machine().topicName(id)
 		if !known {
@@ -58,6 +62,7 @@ func (in *Input) topicByID(g *group, id [16]byte) (t resolvedTopic) {
 			return resolvedTopic{name: name, id: id, partitions: -1}
 		}
 	}
+
 	switch {
 	case in.AcceptUnknownTopics: // only the upstream can say that a topic does not exist
 		t.errorCode = errLoading
@@ -75,6 +80,7 @@ func (in *Input) storedTopicNames(g *group) map[[16]byte]string {
 	if ok {
 		return names
 	}
+
 	names = map[[16]byte]string{}
 	for t, p := range g.allOffsets() {
 		if c, ok := decodeOffset(p.value); ok && names[c.topicID] == "" {
@@ -84,6 +90,7 @@ func (in *Input) storedTopicNames(g *group) map[[16]byte]string {
 	if in.topicNames == nil {
 		in.topicNames = map[*group]map[[16]byte]string{}
 	}
+
 	in.topicNames[g] = names
 	return names
 }
@@ -105,6 +112,7 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 	if req.Version >= 10 {
 		byID = s.groups[req.Group]
 	}
+
 	for i := range req.Topics {
 		t := &req.Topics[i]
 		var found resolvedTopic
@@ -124,13 +132,15 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 			switch {
 			case found.errorCode != 0:
 			case !found.has(p.Partition):
-				rt.Partitions[j].ErrorCode, rejected = errUnknownPartition, true
+				rt.Partitions[j].ErrorCode = errUnknownPartition
+				rejected = true
 			default:
 				valid++
 			}
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
+
 	if valid > 0 {
 		s.commitValid(in, req, resp, topics, valid)
 	}
@@ -148,6 +158,7 @@ func (s *State) commitValid(
 	if !s.duplicate {
 		code = s.validateCommit(req)
 	}
+
 	if !s.duplicate && code == 0 {
 		// The two others are the session's record and the eviction of an old session.
 		s.reserveRecords(valid + 2)
@@ -159,9 +170,11 @@ func (s *State) commitValid(
 	stored := uint32(0)
 	control := s.controls[req.Group]
 	for i := range req.Topics {
-		topic, before := s.incarnation(topics[i].name, topics[i].id), stored
+		topic := s.incarnation(topics[i].name, topics[i].id)
+		before := stored
 		for j := range req.Topics[i].Partitions {
-			p, rp := &req.Topics[i].Partitions[j], &resp.Topics[i].Partitions[j]
+			p := &req.Topics[i].Partitions[j]
+			rp := &resp.Topics[i].Partitions[j]
 			switch {
 			case rp.ErrorCode != 0:
 				continue
@@ -246,6 +259,7 @@ func (s *State) validateCommit(req *kmsg.OffsetCommitRequest) int16 {
 	if len(req.Group) > maxStringBytes {
 		return errInvalidGroup
 	}
+
 	g := s.findAndTouch(req.Group)
 	if g == nil {
 		switch {
@@ -271,6 +285,7 @@ func mergeCommitted(
 		name string
 		id   [16]byte
 	}
+
 	at := map[key]int{}
 	merged := topics[:0]
 	for i, t := range topics {
@@ -297,21 +312,25 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 		s.rejectInvalid(in.Call, resp)
 		return
 	}
+
 	g := s.findAndLoad(req.Group)
 	if g == nil && !s.duplicate {
 		resp.ErrorCode = errGroupNotFound
 		s.respond(in.Call, resp)
 		return
 	}
+
 	m := simpleGroup
 	if g != nil {
 		m = s.ensureMachine(g) // a simple group outlives its last offset, until the next sweep
 	}
+
 	if info := m.info(); !info.empty && info.protocolType != consumerType && !s.duplicate {
 		resp.ErrorCode = errNonEmpty
 		s.respond(in.Call, resp)
 		return
 	}
+
 	rejected := false
 	var known []bool
 	for i := range req.Topics {
@@ -342,6 +361,7 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 		resp.Topics = append(resp.Topics, rt)
 		known = append(known, found.errorCode == 0)
 	}
+
 	resp.Topics = mergeDeleted(resp.Topics, known, rejected)
 	s.recordSession(&in.Client)
 	s.respond(in.Call, resp)

@@ -49,7 +49,8 @@ type Walk struct {
 
 // Walk returns an iterator over all groups.
 func (s *State) Walk() *Walk {
-	groups, owners := reflect.ValueOf(s.groups).MapRange(), reflect.ValueOf(s.table(OwnerRecord)).MapRange()
+	groups := reflect.ValueOf(s.groups).MapRange()
+	owners := reflect.ValueOf(s.table(OwnerRecord)).MapRange()
 	w := &Walk{state: s, iterators: []*reflect.MapIter{groups, owners}}
 	w.idValue = reflect.ValueOf(&w.id).Elem()
 	return w
@@ -80,6 +81,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 	if g == nil || !g.exists() {
 		return o, false
 	}
+
 	m := g.machine()
 	info := m.info()
 	o = Overview{
@@ -92,9 +94,12 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 		ChangedAt:    info.stateTimestamp,
 		captured:     s.captureOffsets(g, topics),
 	}
+
 	if c := s.controls[id]; c != nil {
-		o.Pauses, o.Seeks = c.Pauses, slices.Clone(c.Seeks)
+		o.Pauses = c.Pauses
+		o.Seeks = slices.Clone(c.Seeks)
 	}
+
 	for member := range m.eachMember() {
 		o.Members = append(o.Members, OverviewMember{member.id, member.clientID, member.clientHost, member.assignment,
 			member.firstCommit.UnixMilli()})

@@ -49,6 +49,7 @@ func (c *control) removeLateForPause(s *State) {
 	if c.Removal == nil {
 		return
 	}
+
 	if c.pausesAreFollowed() {
 		c.Removal = nil
 		c.markChanged(s)
@@ -84,6 +85,7 @@ func (c *control) pausesAreFollowed() bool {
 	if c.Reassign {
 		return false
 	}
+
 	if g, isClassic := c.group.machine().(*classicGroup); isClassic {
 		isRebalancing := g.state == preparingRebalance || g.state == completingRebalance
 		if isRebalancing || g.awaitsSync() {

@@ -16,19 +16,24 @@ func AppendPublic(dst, key, value []byte) (_ []byte, timestamp int64) {
 	if k := (kbin.Reader{Src: key}); k.Int16() == keyGroup {
 		return append(dst, value...), stateTime(value)
 	}
+
 	c, ok := decodeOffset(value)
 	if !ok {
 		return append(dst, value...), -1
 	}
-	be, expires := binary.BigEndian, c.expiresAt != -1
+
+	be := binary.BigEndian
+	expires := c.expiresAt != -1
 	if expires {
 		dst = be.AppendUint64(be.AppendUint16(dst, 1), uint64(c.offset))
 	} else {
 		dst = be.AppendUint32(be.AppendUint64(be.AppendUint16(dst, 3), uint64(c.offset)), uint32(c.leaderEpoch))
 	}
+
 	metadata := c.metadata[:min(len(c.metadata), maxStringBytes)]
 	dst = append(be.AppendUint16(dst, uint16(len(metadata))), metadata...)
-	if dst = be.AppendUint64(dst, uint64(c.committedAt)); expires {
+	dst = be.AppendUint64(dst, uint64(c.committedAt))
+	if expires {
 		dst = be.AppendUint64(dst, uint64(c.expiresAt))
 	}
 	return dst, c.committedAt

@@ -101,7 +101,9 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	k.keyType = r.Int16()
 	switch k.keyType {
 	case keyOffset, keyBase:
-		k.group, k.topic, k.partition = shortBytes(&r), shortBytes(&r), r.Int32()
+		k.group = shortBytes(&r)
+		k.topic = shortBytes(&r)
+		k.partition = r.Int32()
 	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents, keyGap, keyDenial, keyRewinds:
 		k.group = shortBytes(&r)
 	case keySession:
@@ -110,10 +112,12 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 		k.group = r.Span(32)
 	case keyLapse, keyRecovery: // singletons, with no further fields
 	default:
-		if k.recordType = recordTypes[k.keyType]; k.recordType == nil {
+		k.recordType = recordTypes[k.keyType]
+		if k.recordType == nil {
 			return k, false
 		}
-		if k.group = shortBytes(&r); k.recordType.perMember {
+		k.group = shortBytes(&r)
+		if k.recordType.perMember {
 			k.member = shortBytes(&r)
 		}
 	}
@@ -142,41 +146,49 @@ type committedOffset struct {
 // encode returns a version 4 OffsetCommitValue. The slice has no spare capacity, because the State retains it.
 func (c *committedOffset) encode() []byte {
 	var tail [80]byte
-	t, tags := tail[:0], byte(0)
+	t := tail[:0]
+	tags := byte(0)
 	if c.topicID != [16]byte{} {
 		tags++
 		t = append(t, tagTopicID, byte(len(c.topicID)))
 		t = append(t, c.topicID[:]...)
 	}
+
 	if c.idConfirmedAt != 0 {
 		tags++
 		t = append(binary.AppendUvarint(t, tagConfirmed), 8)
 		t = kbin.AppendInt64(t, c.idConfirmedAt)
 	}
+
 	if c.expiresAt != -1 {
 		tags++
 		t = append(binary.AppendUvarint(t, tagExpires), 8)
 		t = kbin.AppendInt64(t, c.expiresAt)
 	}
+
 	if c.imported {
 		tags++
 		t = append(binary.AppendUvarint(t, tagImported), 0)
 	}
+
 	if c.clusterHash != 0 {
 		tags++
 		t = append(binary.AppendUvarint(t, tagCluster), 4)
 		t = binary.BigEndian.AppendUint32(t, c.clusterHash)
 	}
+
 	if c.hasFirstRecord {
 		tags++
 		t = append(binary.AppendUvarint(t, tagFirst), 16)
 		t = kbin.AppendInt64(t, c.firstRecord.Offset)
 		t = kbin.AppendInt64(t, c.firstRecord.Timestamp)
 	}
+
 	if c.ownCopy {
 		tags++
 		t = append(binary.AppendUvarint(t, tagOwnCopy), 0)
 	}
+
 	var length [binary.MaxVarintLen32]byte
 	l := binary.AppendUvarint(length[:0], uint64(len(c.metadata))+1) // a compact string
 	dst := make([]byte, 0, 2+8+4+len(l)+len(c.metadata)+8+1+len(t))
@@ -195,20 +207,24 @@ func (c *committedOffset) encode() []byte {
 func decodeOffset(value []byte) (c committedOffset, ok bool) {
 	r := kbin.Reader{Src: value}
 	version := r.Int16()
-	c.leaderEpoch, c.expiresAt = -1, -1
+	c.leaderEpoch = -1
+	c.expiresAt = -1
 	c.offset = r.Int64()
 	if version >= 3 {
 		c.leaderEpoch = r.Int32()
 	}
+
 	if version >= offsetVersion {
 		c.metadata = r.CompactNullableBytes()
 	} else {
 		c.metadata = shortBytes(&r)
 	}
+
 	c.committedAt = r.Int64()
 	if version == 1 {
 		c.expiresAt = r.Int64()
 	}
+
 	if version >= offsetVersion {
 		for n := r.Uvarint(); n > 0 && r.Ok(); n-- {
 			tag := r.Uvarint()

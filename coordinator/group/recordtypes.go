@@ -24,7 +24,8 @@ var (
 )
 
 func (t *recordType) register(to *groupType) {
-	t.groupType, t.index = to, len(orderedRecordTypes)
+	t.groupType = to
+	t.index = len(orderedRecordTypes)
 	orderedRecordTypes = append(orderedRecordTypes, t)
 	recordTypes[t.key] = t
 }
@@ -61,6 +62,7 @@ func (r *records) swap(k *recordKey, value []byte) (previous []byte) {
 		}
 		return swapIn(r.perMember, memberKey{k.keyType, string(k.member)}, value)
 	}
+
 	at := k.recordType.index
 	if at >= len(r.perGroup) {
 		if value == nil {
@@ -68,7 +70,9 @@ func (r *records) swap(k *recordKey, value []byte) (previous []byte) {
 		}
 		r.perGroup = append(make([][]byte, 0, at+1), r.perGroup...)[:at+1]
 	}
-	previous, r.perGroup[at] = r.perGroup[at], value
+
+	previous = r.perGroup[at]
+	r.perGroup[at] = value
 	used := len(r.perGroup)
 	for used > 0 && r.perGroup[used-1] == nil {
 		used--
@@ -80,7 +84,8 @@ func (r *records) swap(k *recordKey, value []byte) (previous []byte) {
 }
 
 func swapIn[K comparable](m map[K][]byte, key K, value []byte) (previous []byte) {
-	if previous = m[key]; value == nil {
+	previous = m[key]
+	if value == nil {
 		delete(m, key)
 	} else {
 		m[key] = value
@@ -97,6 +102,7 @@ func (r *records) groupType() *groupType {
 	for at := range r.perMember {
 		first = min(first, recordTypes[at.key].index)
 	}
+
 	for at, value := range r.perGroup {
 		if value != nil {
 			first = min(first, at)
@@ -149,18 +155,22 @@ func (s *State) deleteRecords(g *group, typ *groupType) {
 	if g.records == nil {
 		return
 	}
+
 	var keys []memberKey
 	for key := range g.records.perMember {
 		if recordTypes[key.key].groupType == typ {
 			keys = append(keys, key)
 		}
 	}
+
 	slices.SortFunc(keys, func(a, b memberKey) int {
 		return cmp.Or(cmp.Compare(a.key, b.key), cmp.Compare(a.member, b.member))
 	})
+
 	for _, key := range keys {
 		s.putMemberRecord(g, key.key, key.member, nil)
 	}
+
 	for i := range slices.Backward(typ.records) {
 		if t := &typ.records[i]; !t.perMember {
 			s.deleteRecord(g, t.key)

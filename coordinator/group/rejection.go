@@ -51,8 +51,10 @@ func NewRejection(req kmsg.Request, client *Client, code int16, why RejectReason
 	if ids := api.GroupsOf(req); len(ids) > 0 {
 		r.Group = ids[0]
 	}
+
 	if known := kerr.TypedErrorForCode(code); known != nil {
-		r.Error, r.Why = known.Message, strings.TrimSuffix(known.Description, ".")
+		r.Error = known.Message
+		r.Why = strings.TrimSuffix(known.Description, ".")
 	}
 	return r
 }
@@ -63,11 +65,13 @@ func RejectionOf(req kmsg.Request, client *Client, response kmsg.Response) (r Re
 	if traits := api.TraitsOf(req); traits.Intent == "" || traits.UpstreamOnly() {
 		return r, false
 	}
+
 	code := api.FirstError(response)
 	why := rejectReason(req, code)
 	if why == "" {
 		return r, false
 	}
+
 	r = NewRejection(req, client, code, why)
 	if commit, ok := req.(*kmsg.OffsetCommitRequest); ok && code == errTopicDenied {
 		r.Why = "not authorized to access " + firstRejectedPartition(commit, response)
@@ -104,6 +108,7 @@ func rejectReason(req kmsg.Request, code int16) RejectReason {
 	case errUnknownPartition, errUnknownTopicID:
 		return RejectPartition
 	}
+
 	if kerr.TypedErrorForCode(code).Retriable {
 		return ""
 	}
@@ -140,20 +145,25 @@ func (s *State) reportRejection(in *Input) {
 // explain fills in a specific explanation and hint for a rejection.
 func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 	if heartbeat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && heartbeat.ErrorMessage != nil {
-		r.Why, r.Hint = s.problem.Cause, s.problem.Hint
+		r.Why = s.problem.Cause
+		r.Hint = s.problem.Hint
 		return
 	}
+
 	m := s.groups[r.Group].machine()
 	if why, hint := m.explainRejection(s, in.Request, r.Reason); why != "" {
-		r.Why, r.Hint = why, hint
+		r.Why = why
+		r.Hint = hint
 		return
 	}
+
 	joins, _ := api.Joins(in.Request)
 	commit, _ := in.Request.(*kmsg.OffsetCommitRequest)
 	code := api.FirstError(response)
 	switch {
 	case r.Reason == RejectGroupFull:
-		r.Why, r.Hint = s.problem.Cause, s.problem.Hint
+		r.Why = s.problem.Cause
+		r.Hint = s.problem.Hint
 	case r.Reason == RejectInstanceID:
 		r.Why = instanceFenced.Cause
 		r.Hint = instanceFenced.Hint + "; if the other process replaces this one, stop this one"
@@ -162,7 +172,8 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 			firstRejectedPartition(commit, response), s.cfg.OffsetMetadataMaxSize)
 		r.Hint = "commit less metadata, or raise --offset-metadata-max-bytes"
 	case code == errTopicDenied && commit != nil: // in a relayed response, the code may instead mean that Read is missing
-		r.Reason, r.Why = RejectPartition, "ACLs hide "+firstRejectedPartition(commit, response)+" from the sidecars"
+		r.Reason = RejectPartition
+		r.Why = "ACLs hide " + firstRejectedPartition(commit, response) + " from the sidecars"
 	case r.Reason == RejectPartition && commit != nil:
 		r.Why = "the upstream cluster has no " + firstRejectedPartition(commit, response)
 		r.Hint = "check the topic name, and whether the topic was deleted"
@@ -174,9 +185,11 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 		r.Why = "the group rebalanced without this client, and other members resume from its last commit"
 		r.Hint = "if this happens often, lower max.poll.records, or raise max.poll.interval.ms and session.timeout.ms"
 	case code == errInvalidGroup:
-		r.Why, r.Hint = "the group id is empty", "set group.id on the client"
+		r.Why = "the group id is empty"
+		r.Hint = "set group.id on the client"
 	case code == errServer && commit == nil && !joins:
-		r.Why, r.Hint = "the response would exceed 64 MiB", "request fewer groups or topics at a time"
+		r.Why = "the response would exceed 64 MiB"
+		r.Hint = "request fewer groups or topics at a time"
 	}
 }
 

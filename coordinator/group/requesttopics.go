@@ -10,10 +10,12 @@ func TopicsOf(req kmsg.Request, topics Topics) (names []string) {
 	if join, ok := req.(*kmsg.JoinGroupRequest); ok {
 		return joinTopics(join)
 	}
+
 	joins, _ := api.Joins(req)
 	if !api.TraitsOf(req).Fetches && !joins {
 		return nil
 	}
+
 	api.EachTopic(req, func(t api.Topic) {
 		if t.Name == "" {
 			t.Name, _ = topics.TopicName(t.ID)

@@ -85,6 +85,7 @@ func (g *consumerGroup) findPredecessor(s *State, p *profile) (predecessor *cons
 	if len(s.closedSessions.newer) == 0 {
 		return nil
 	}
+
 	for _, m := range g.byID {
 		if !s.isSameClient(&m.identity) || m.subscription.key != p.subscription.key {
 			continue
@@ -102,6 +103,7 @@ func (c *classicGroup) findPredecessor(s *State, j *joinRequest) *member {
 	if len(s.closedSessions.newer) == 0 || j.InstanceID != nil {
 		return nil
 	}
+
 	for _, m := range c.members {
 		if s.isSameClient(&m.identity) && s.hasDisconnected(&m.connectionHistory, m.sessionTimeout) &&
 			c.hasSameSubscription(m, j.protocols) {
@@ -148,6 +150,7 @@ func (s *State) replaceRestarted(c *classicGroup, old, m *member, join parkedReq
 		s.removeMember(c, old)
 		return false
 	}
+
 	s.dropPending(c, m.id)
 	m.recordRequest(s)
 	s.takePlace(c, old, m, join)
@@ -161,7 +164,9 @@ func (c *classicGroup) fitsInPlace(m, old *member) bool {
 
 // takePlace gives m the assignment of old, which it replaces in a Stable group, and responds to its join.
 func (s *State) takePlace(c *classicGroup, old, m *member, join parkedRequest) {
-	m.assignment, m.slot, m.lastPoll = old.assignment, old.slot, s.now
+	m.assignment = old.assignment
+	m.slot = old.slot
+	m.lastPoll = s.now
 	s.dismissSuccessor(old)
 	s.timers.cancel(&old.sessionTimer)
 	c.replace(old, m)

@@ -99,7 +99,10 @@ func (s *State) changesPartitions(c *classicGroup, req *kmsg.SyncGroupRequest) b
 		!c.hasPlainAssignment() {
 		return false
 	}
-	control, current, proposed := s.controls[c.group.id], map[Partition]bool{}, map[Partition]bool{}
+
+	control := s.controls[c.group.id]
+	current := map[Partition]bool{}
+	proposed := map[Partition]bool{}
 	add := func(set map[Partition]bool, assignment []byte) {
 		for _, t := range Assignment(assignment) {
 			for _, index := range t.Partitions {
@@ -109,9 +112,11 @@ func (s *State) changesPartitions(c *classicGroup, req *kmsg.SyncGroupRequest) b
 			}
 		}
 	}
+
 	for _, m := range c.members {
 		add(current, m.assignment)
 	}
+
 	for _, a := range req.GroupAssignment {
 		add(proposed, a.MemberAssignment)
 	}
@@ -125,6 +130,7 @@ func (s *State) awaitPredecessor(c *classicGroup, m *member, j *joinRequest) boo
 	if j.MemberID != "" || j.InstanceID != nil || !c.unchangedSinceRestart(s) {
 		return false
 	}
+
 	for _, old := range c.members {
 		isCandidate := old.successor == nil && s.isSameClient(&old.identity) && old.isSilentSinceRestart(j.client)
 		expiresInTime := !old.sessionTimer.at.After(s.now.Add(j.rebalanceTimeout))

@@ -257,6 +257,7 @@ func (s *State) storeOffset(id string, p Partition, topic incarnation, offset in
 		idConfirmedAt: s.now.UnixMilli(),
 		expiresAt:     -1,
 	}
+
 	topic.stamp(&commit, p.Index)
 	s.put(s.partitionOf(id), appendOffsetKey(nil, id, p.Topic, p.Index), commit.encode())
 }

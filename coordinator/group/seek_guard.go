@@ -98,6 +98,7 @@ func (c *control) admitCommit(s *State, member, topic string, commit *kmsg.Offse
 	if seek == nil {
 		return true
 	}
+
 	phaseBefore := seek.Phase
 	deferredBefore := seek.Deferred
 

@@ -47,8 +47,11 @@ func decodeSession(value []byte) (v sessionState) {
 	if r.Int16() != sessionVersion {
 		return v
 	}
-	v.highestOrdinal, v.doneMask = uint64(r.Int64()), uint64(r.Int64())
-	v.term, v.seq = uint64(r.Int64()), uint64(r.Int64())
+
+	v.highestOrdinal = uint64(r.Int64())
+	v.doneMask = uint64(r.Int64())
+	v.term = uint64(r.Int64())
+	v.seq = uint64(r.Int64())
 	return v
 }
 
@@ -88,10 +91,14 @@ func (t *sessionTable) swap(id Session, value []byte) (previous []byte) {
 	} else {
 		t.byAge.Delete(e)
 	}
-	if previous, e.value = e.value, value; value == nil {
+
+	previous = e.value
+	e.value = value
+	if value == nil {
 		delete(t.byID, id)
 		return previous
 	}
+
 	e.state = decodeSession(value)
 	t.byAge.ReplaceOrInsert(e)
 	return previous
@@ -115,6 +122,7 @@ func (s *State) recordSession(c *Client) {
 	if len(s.effects.Records) == 0 || c.Ordinal == 0 || s.cfg.MaxSessions < 1 {
 		return
 	}
+
 	var v sessionState
 	if e := s.sessions.byID[c.Session]; e != nil {
 		v = e.state
@@ -124,8 +132,10 @@ func (s *State) recordSession(c *Client) {
 			s.put(privatePartition, appendSessionKey(nil, oldest.id), nil)
 		}
 	}
+
 	v = v.with(c.Ordinal)
 	s.seq++
-	v.term, v.seq = s.term, s.seq
+	v.term = s.term
+	v.seq = s.seq
 	s.put(privatePartition, appendSessionKey(make([]byte, 0, 18), c.Session), v.encode())
 }

@@ -32,16 +32,20 @@ func (s *State) MayGrow(in *Input) bool {
 		g := s.groups[api.GroupsOf(in.Request)[0]]
 		return g == nil || !g.exists()
 	}
+
 	req, commits := in.Request.(*kmsg.OffsetCommitRequest)
 	if !commits {
 		return false
 	}
+
 	g := s.groups[req.Group]
 	if g == nil {
 		return true
 	}
+
 	for i := range req.Topics {
-		t, name := &req.Topics[i], req.Topics[i].Topic
+		t := &req.Topics[i]
+		name := req.Topics[i].Topic
 		if req.Version >= 10 {
 			name = in.topicByID(g, t.TopicID).name
 		}

@@ -45,9 +45,11 @@ func (l *sortedList[K, T]) get(key K) *T {
 // insert adds an element whose key is not in the list.
 func (l *sortedList[K, T]) insert(element T) {
 	i, _ := l.search(element.key())
-	if l.short = slices.Insert(l.short, i, element); len(l.short) > maxShortList {
+	l.short = slices.Insert(l.short, i, element)
+	if len(l.short) > maxShortList {
 		l.long = btree.NewG(treeDegree, func(a, b treeItem[K, T]) bool { return a.key < b.key })
 	}
+
 	if l.long != nil {
 		for _, e := range l.short {
 			l.long.ReplaceOrInsert(treeItem[K, T]{e.key(), &e})

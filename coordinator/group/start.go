@@ -3,7 +3,8 @@ package group
 // StartAt commits the offset at which a group should start consuming a partition, unless it already has one. It returns
 // the group's committed offset.
 func (e Editor) StartAt(id string, p Partition, offset int64, topics Topics) int64 {
-	s, key := e.s, appendOffsetKey(nil, id, p.Topic, p.Index)
+	s := e.s
+	key := appendOffsetKey(nil, id, p.Topic, p.Index)
 	topic := s.lookUpIncarnation(p.Topic, topics)
 	if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !topic.replaces(&c, p.Index) {
 		return c.offset

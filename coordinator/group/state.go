@@ -91,9 +91,11 @@ func NewState(cfg Config) *State {
 		timers:            newTimers(),
 		catalog:           cmp.Or(cfg.Catalog, Catalog(noCatalog{})),
 	}
+
 	for i := range s.tables {
 		s.tables[i] = map[string][]byte{}
 	}
+
 	s.sweepTimer.handler = &s.sweep
 	return s
 }
@@ -105,18 +107,22 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 	if s.active {
 		s.Deactivate()
 	}
+
 	s.begin(now)
-	s.active, s.term = true, term
+	s.active = true
+	s.term = term
 	for _, e := range s.sessions.byID {
 		if e.state.term == term {
 			s.seq = max(s.seq, e.state.seq)
 		}
 	}
+
 	s.timers.arm(&s.sweepTimer, now, s.cfg.OffsetsRetentionCheck)
 	for _, id := range slices.Sorted(maps.Keys(s.groupsWithRecords)) {
 		g := s.groups[id]
 		g.records.groupType().load(s, g)
 	}
+
 	s.loadControls()
 	return s.finish()
 }
@@ -128,13 +134,21 @@ func (s *State) Rearm(now time.Time) { s.timers.rearm(now) }
 // Deactivate drops all runtime state: parked requests, which get no response, pending member ids and timers. What
 // remains is equal to a replay of the records.
 func (s *State) Deactivate() {
-	s.active, s.term, s.seq = false, 0, 0
+	s.active = false
+	s.term = 0
+	s.seq = 0
 	s.timers = newTimers()
 	s.sweepTimer = timer{handler: &s.sweep}
-	s.sweep, s.closedSessions = sweep{}, closedSessions{}
-	s.unverified, s.controls, s.changedControls = nil, nil, nil
+	s.sweep = sweep{}
+	s.closedSessions = closedSessions{}
+	s.unverified = nil
+	s.controls = nil
+	s.changedControls = nil
+
 	for _, g := range s.groups {
-		g.runtime, g.lastUsed, g.commitCount = nil, 0, 0
+		g.runtime = nil
+		g.lastUsed = 0
+		g.commitCount = 0
 		s.dropIfUnused(g)
 	}
 }

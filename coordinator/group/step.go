@@ -23,6 +23,7 @@ func (s *State) Step(now time.Time, in Input) Effects {
 			return s.finish()
 		}
 	}
+
 	switch req := in.Request.(type) {
 	case *kmsg.OffsetCommitRequest:
 		s.commitOffsets(&s.in, req)
@@ -39,6 +40,7 @@ func (s *State) Step(now time.Time, in Input) Effects {
 			s.rejectInvalid(in.Call, api.ErrorResponse(in.Request, errUnsupportedVersion))
 		}
 	}
+
 	s.reportRejection(&s.in)
 	if len(s.controls) > 0 {
 		s.advanceControl(in.Request)
@@ -90,7 +92,8 @@ func (s *State) finish() Effects {
 	s.flushGroups()
 	s.flushControls()
 	eff := s.effects
-	s.effects, s.in = Effects{}, Input{}
+	s.effects = Effects{}
+	s.in = Input{}
 	if len(eff.Records) > 0 {
 		for i := range eff.Replies {
 			eff.Replies[i].ReadBarrier = false // replicating these records serves as the barrier

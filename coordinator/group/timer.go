@@ -39,20 +39,23 @@ func newTimers() timers {
 
 func (t *timers) arm(x *timer, now time.Time, d time.Duration) {
 	t.order++
-	x.timeout, x.order = d, t.order
+	x.timeout = d
+	x.order = t.order
 	t.move(x, now.Add(max(0, d)))
 }
 
 // move sets when a timer fires.
 func (t *timers) move(x *timer, at time.Time) {
-	if x.at = at; !x.armed || at.Before(x.queued.at) {
+	x.at = at
+	if !x.armed || at.Before(x.queued.at) {
 		t.requeue(x)
 	}
 }
 
 func (t *timers) requeue(x *timer) {
 	t.cancel(x)
-	x.queued, x.armed = x.timerKey, true
+	x.queued = x.timerKey
+	x.armed = true
 	t.queue.ReplaceOrInsert(x)
 }
 

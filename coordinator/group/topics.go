@@ -118,6 +118,7 @@ func (l *topicLookups) addID(id [16]byte, highestPartition int32) {
 	if id == [16]byte{} || l.isFull() {
 		return
 	}
+
 	if name, known := l.cache.TopicName(id); known {
 		l.addName(name, highestPartition)
 		return
@@ -129,6 +130,7 @@ func (l *topicLookups) addID(id [16]byte, highestPartition int32) {
 	if l.seenIDs == nil {
 		l.seenIDs = map[[16]byte]bool{}
 	}
+
 	l.seenIDs[id] = true
 	l.ids = append(l.ids, id)
 	l.anyMissing = true
