@@ -102,7 +102,8 @@ func (n MemberName) String() string {
 		text = Sanitize(n.ID)
 	}
 
-	if n.Pod != "" && text == Sanitize(n.Pod) { // clients are often named after their pod
+	// Clients are often named after their pod.
+	if n.Pod != "" && text == Sanitize(n.Pod) {
 		return text
 	}
 	if n.Pod != "" {
@@ -149,10 +150,14 @@ var causeFormats = map[RebalanceReason]string{
 // String returns a human-readable description of the cause.
 func (c Cause) String() string {
 	var names []string
-	count := map[string]int{} // members often share a client id and a host
+
+	// Members often share a client id and a host.
+	count := map[string]int{}
 	for _, m := range c.Members {
 		name := m.String()
-		if m.Reason != "" && c.Why != Joined { // the reasons of new members do not matter
+
+		// The reasons of new members do not matter.
+		if m.Reason != "" && c.Why != Joined {
 			name += fmt.Sprintf(" (%q)", m.Reason)
 		} else if m.PollInterval > 0 {
 			name += fmt.Sprintf(" (probably exceeded max.poll.interval.ms of %v)", duration(m.PollInterval))

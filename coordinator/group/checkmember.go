@@ -71,7 +71,8 @@ func asCommit(req *kmsg.TxnOffsetCommitRequest) *kmsg.OffsetCommitRequest {
 		}
 		commit.Topics = append(commit.Topics, topic)
 		if t.TopicID != [16]byte{} {
-			commit.Version = 10 // by topic id
+			// From this version, a commit identifies topics by id.
+			commit.Version = 10
 		}
 	}
 	return commit

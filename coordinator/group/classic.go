@@ -435,7 +435,8 @@ func (c *classicGroup) subscribedTopics() map[string]bool {
 		}
 		metadata := m.metadata(*c.protocol)
 		if len(metadata) > 0 {
-			if seen[&metadata[0]] { // most members share one copy
+			// Most members share one copy, which is parsed only once.
+			if seen[&metadata[0]] {
 				continue
 			}
 			seen[&metadata[0]] = true
@@ -500,7 +501,8 @@ func (s *State) installClassic(g *group, c *classicGroup) {
 	c.joinPhase.handler = joinPhase{c}
 	c.syncPhase.handler = syncPhase{c}
 	for _, m := range c.members {
-		m.lastPoll = s.now // the real time is unknown
+		// The real time is unknown.
+		m.lastPoll = s.now
 	}
 }
 

@@ -18,7 +18,8 @@ func (c *classicGroup) rejoinCause(m *member, protocols []protocol) RebalanceRea
 	case c.protocolTypeName() == consumerType && m.revokedPartitions(protocols):
 		return PartitionsRevoked
 	case c.protocolTypeName() == consumerType && m.id == c.leader:
-		return LeaderRejoined // its metadata includes the generation, so it always differs
+		// Its metadata includes the generation, so it always differs.
+		return LeaderRejoined
 	}
 	return MetadataChanged
 }

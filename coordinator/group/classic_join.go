@@ -282,7 +282,8 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	m.isNew = true
 	m.recordRequest(s)
 	if c.state == preparingRebalance && c.previousState == empty {
-		c.newMemberAdded = true // the initial rebalance may be delayed further
+		// The initial rebalance may be delayed further.
+		c.newMemberAdded = true
 	}
 	if len(c.members) == 0 {
 		c.protocolType = new(j.ProtocolType)
@@ -325,7 +326,8 @@ func (s *State) joinResponse(c *classicGroup, m *member, version int16) *kmsg.Jo
 	resp.Protocol = c.protocol
 	resp.LeaderID = c.leader
 	if version >= 7 && resp.Protocol != nil && *resp.Protocol == "" {
-		resp.Protocol = nil // JoinGroupResponse's constructor
+		// Kafka's JoinGroupResponse does the same in its constructor.
+		resp.Protocol = nil
 	}
 
 	if c.leader == m.id {

@@ -85,7 +85,8 @@ func packMetadata(c *classicGroup) []byte {
 	var indexes []byte
 	for _, m := range c.members {
 		for _, p := range m.protocols {
-			number := uint64(0) // 0 stands for empty metadata
+			// The number 0 stands for empty metadata.
+			number := uint64(0)
 			if len(p.metadata) > 0 {
 				number = numbers[&p.metadata[0]]
 				if number == 0 {

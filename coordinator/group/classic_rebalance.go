@@ -177,7 +177,9 @@ func (s *State) completeJoin(c *classicGroup) {
 // Unlike Kafka: a departed member stays gone. In Kafka it reappears after a failover until its session expires.
 func (c *classicGroup) flush(s *State) {
 	c.departedDirty = false
-	if c.state == preparingRebalance && c.group.runtime == &c.machineBase { // otherwise the group was deleted
+
+	// The group may have been deleted since the members left.
+	if c.state == preparingRebalance && c.group.runtime == &c.machineBase {
 		s.putGroupRecord(c.group, keyDeparted, encodeDeparted(c))
 	}
 }

@@ -239,7 +239,8 @@ func (s *State) loadClassic(g *group) {
 
 	switch {
 	case c.departedSlots != nil:
-		s.prepareRebalance(c) // resume the rebalance that the departures triggered
+		// Resume the rebalance that the departures triggered.
+		s.prepareRebalance(c)
 	case c.state == completingRebalance:
 		s.timers.arm(&c.syncPhase, s.now, c.rebalanceTimeout())
 		c.beginRebalance(s)
@@ -248,7 +249,9 @@ func (s *State) loadClassic(g *group) {
 
 	if len(c.members) > s.cfg.MaxSize && c.state != preparingRebalance {
 		c.addGroupCause(s, GroupFull)
-		s.prepareRebalance(c) // group.max.size was lowered
+
+		// The limit has been lowered since the members joined.
+		s.prepareRebalance(c)
 	}
 }
 

@@ -51,7 +51,8 @@ func (c *classicGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 	}
 
 	if c.state == stable {
-		s.resetSession(m) // Unlike Kafka 4, but like Kafka 3. Clients count their session from this response.
+		// Unlike Kafka 4, but like Kafka 3. Clients count their session from this response.
+		s.resetSession(m)
 		s.controls[req.Group].noteSync(m.id)
 		s.respond(s.in.Call, syncResponse(c, m, req.Version))
 		return
@@ -71,7 +72,8 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 		m.assignment = []byte{}
 	}
 
-	for i := range assignments { // the last entry for a member wins; unknown members are ignored
+	// The last entry for a member wins; unknown members are ignored.
+	for i := range assignments {
 		if m := c.byID[assignments[i].MemberID]; m != nil {
 			m.assignment = bytes.Clone(assignments[i].MemberAssignment)
 		}
@@ -237,7 +239,8 @@ func (c *classicGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (
 		left = left || code == 0
 	}
 
-	if left && c.state != empty { // an Empty group has only pending members to lose
+	// An Empty group has only pending members to lose.
+	if left && c.state != empty {
 		s.rebalanceOrComplete(c)
 	}
 	return codes

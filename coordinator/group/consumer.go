@@ -172,7 +172,9 @@ func (g *consumerGroup) replaceMember(s *State, old *consumerMember, id string) 
 	return successor
 }
 
-// fenceMembers removes members from the group (consumerGroupFenceMembers). The caller has already recorded the causes.
+// fenceMembers removes members from the group, which frees their partitions and starts a rebalance
+// (consumerGroupFenceMembers). If only classic members remain, it downgrades the group. The caller has already recorded
+// the causes.
 func (g *consumerGroup) fenceMembers(s *State, departing ...*consumerMember) {
 	if g.mayDowngrade(s, departing) {
 		g.downgrade(s, departing)

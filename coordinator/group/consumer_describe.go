@@ -15,6 +15,7 @@ const (
 	ConsumerMemberType = 1
 )
 
+// state returns Kafka's name for the state of the group.
 func (g *consumerGroup) state() string {
 	switch {
 	case len(g.byID) == 0:

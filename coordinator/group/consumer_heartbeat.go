@@ -164,8 +164,8 @@ func (g *consumerGroup) handleHeartbeat(
 	return nil
 }
 
-// demandReport rejects a heartbeat to make its member list its partitions, if the group is waiting for a revocation that
-// the member might never report by itself. See [Delivery]. m is nil for a new member.
+// demandReport rejects a heartbeat to make its member list its partitions, if the group is waiting for a revocation
+// that the member might never report by itself. See [Delivery]. m is nil for a new member.
 func (g *consumerGroup) demandReport(s *State, m *consumerMember, hb *heartbeatRequest) *rejection {
 	owesReport := m != nil && m.state == unrevokedPartitions && hb.Topics == nil
 	if !owesReport {

@@ -78,7 +78,7 @@ func (g *consumerGroup) committed(s *State, id string) {
 	}
 }
 
-// validateFetch follows ConsumerGroup.validateOffsetFetch.
+// validateFetch implements offsetPolicy (ConsumerGroup.validateOffsetFetch). A member must use its current epoch.
 //
 // Unlike Kafka: a member that RemoveMembers has removed may still fetch. An application whose transaction was rejected
 // calls committed() to rewind, and the Java client throws the error instead of rejoining.

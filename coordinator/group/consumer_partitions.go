@@ -73,6 +73,7 @@ func byTopic[T any](list []T, id func(T) partitionID) iter.Seq2[[16]byte, []int3
 // that it owns none.
 type reportedPartitions iter.Seq[partitionID]
 
+// reportedByHeartbeat returns nil if a heartbeat omits its partitions, as clients do while those are unchanged.
 func reportedByHeartbeat(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) reportedPartitions {
 	if topics == nil {
 		return nil

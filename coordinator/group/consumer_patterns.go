@@ -158,7 +158,8 @@ func (g *consumerGroup) reportExcessTopics(s *State) {
 	members := g.sortedMembers()
 	usesPattern := func(m *consumerMember) bool { return m.subscription.pattern != "" }
 	g.reportUnassigned(s, members[slices.IndexFunc(members, usesPattern)], "to subscribe with a pattern", Problem{
-		fmt.Sprintf("the group's patterns match more than %d topics, and the rest are not consumed", maxGroupTopics),
-		"split the topics into several groups",
+		Cause: fmt.Sprintf("the group's patterns match more than %d topics, and the rest are not consumed",
+			maxGroupTopics),
+		Hint: "split the topics into several groups",
 	})
 }

@@ -153,7 +153,7 @@ func (g *consumerGroup) inheritAssignments(catalog Catalog, members []*upgradedM
 	return loading
 }
 
-// inheritPartitions gives a member those of the partitions that have no owner yet. It ignores a deleted topic.
+// inheritPartitions assigns a member those of the partitions that have no owner yet. It ignores a deleted topic.
 func (g *consumerGroup) inheritPartitions(
 	catalog Catalog, m *consumerMember, topic string, partitions []int32,
 ) *rejection {

@@ -70,7 +70,8 @@ func (hb *heartbeatRequest) hasOverlongName() bool {
 	return slices.ContainsFunc(ids, isTooLong) || slices.ContainsFunc(hb.SubscribedTopicNames, isTooLong)
 }
 
-// findMember returns the member with this member and instance id (validateConsumerGroupMember).
+// findMember returns the member with this member and instance id (validateConsumerGroupMember). If the instance id has
+// another member id by now, the sender has been replaced, and is fenced so that it does not take the id back.
 func (g *consumerGroup) findMember(id string, instance *string) (*consumerMember, *rejection) {
 	if instance == nil {
 		if m := g.byID[id]; m != nil {

@@ -30,14 +30,15 @@ type Control struct {
 	DeadlineMillis int32        `json:"deadline_ms,omitempty"` // of the last seek
 	Removed        []MemberName `json:"removed,omitempty"`     // members that missed that deadline
 	Removal        *Removal     `json:"removal,omitempty"`     // of the last pause or resume
-	// AssignAfter is the earliest time at which the group assigns partitions again, or zero. See quirks.StreamsRejoinWait.
+	// AssignAfter is the earliest time at which the group assigns partitions again, or zero. See
+	// quirks.StreamsRejoinWait.
 	AssignAfter time.Time `json:"assign_after,omitzero"`
 	// Holding lists the members that may still be reading a withheld partition. Only a Description has it.
 	Holding []MemberName `json:"holding,omitempty"`
 }
 
-// control is the runtime state of a Control. Whoever changes the Control must call markChanged or markProgress, or a
-// failover loses the change. The other fields are not replicated.
+// control is the runtime state of a Control. Every change to the Control needs a call to markChanged or markProgress,
+// or a failover loses it. The other fields are not replicated.
 type control struct {
 	Control
 	group  *group

@@ -52,7 +52,8 @@ type Command struct {
 	Action  Action    `json:"action"`
 	Targets []Target  `json:"targets"`
 	Until   time.Time `json:"until,omitzero"` // when a pause ends by itself
-	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0. It also lets a pause or resume remove any late member.
+	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0. It also lets a pause or resume remove any late
+	// member.
 	DeadlineMillis int32 `json:"deadline_ms,omitempty"`
 	// Stalled has the ids of the members that a pause or resume removes if they are late.
 	Stalled []string `json:"stalled,omitempty"`

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The events record lists a group's seeks, pauses, resumes and overwrites. The commit history drops old commits, so this
-// record preserves the exact offsets that a seek or an overwrite replaced.
+// The events record lists a group's seeks, pauses, resumes and overwrites. The commit history drops old commits, so
+// this record preserves the exact offsets that a seek or an overwrite replaced.
 const (
 	keepEventsFor  = 30 * 24 * time.Hour // like the commit history
 	maxEvents      = 100

@@ -116,7 +116,11 @@ func (c *control) removeMembers(s *State, reason string, matches func(member str
 	for m := range c.group.machine().eachMember() {
 		if matches(m.id) {
 			removed = append(removed, m.identity)
-			leaving = append(leaving, kmsg.LeaveGroupRequestMember{MemberID: m.id, InstanceID: m.instance, Reason: &reason})
+			leaving = append(leaving, kmsg.LeaveGroupRequestMember{
+				MemberID:   m.id,
+				InstanceID: m.instance,
+				Reason:     &reason,
+			})
 		}
 	}
 

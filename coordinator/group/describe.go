@@ -237,7 +237,8 @@ func Assignment(b []byte) []TopicPartitions {
 	all := []TopicPartitions{}
 	if a, ok := quirks.DecodeAssignment(b); ok {
 		for _, t := range a.Topics {
-			if len(t.Partitions) > 0 { // kafka-python lists every subscribed topic
+			// kafka-python lists every subscribed topic, even without partitions.
+			if len(t.Partitions) > 0 {
 				all = append(all, TopicPartitions{t.Topic, t.Partitions})
 			}
 		}

@@ -124,7 +124,8 @@
 //	          a position left           fetches the offset     a higher one
 //	Withheld ────────────────► Written ──────────────► Fetched ───────────► Committed
 //
-// It ends as Ignored instead if the owner keeps its old position, and as Replaced if a client outside the group commits.
+// It ends as Ignored instead if the owner keeps its old position, and as Replaced if a client outside the group
+// commits.
 //
 // # Diagnostics
 //

@@ -71,7 +71,8 @@ func (s *State) expireOffsets() {
 		id, ok = s.sweep.next()
 	}
 
-	for checks := 0; ok && checks < maxSweepChecks && len(s.effects.Records) < maxSweepRecords; id, ok = s.sweep.next() {
+	checks := 0
+	for ok && checks < maxSweepChecks && len(s.effects.Records) < maxSweepRecords {
 		g := s.groups[id]
 		checks++
 		if g != nil && g.exists() {
@@ -81,9 +82,11 @@ func (s *State) expireOffsets() {
 				break
 			}
 		} else if g != nil {
-			s.deleteGroupRecords(g) // leftover records of a deleted group
+			// These records are left over from a deleted group.
+			s.deleteGroupRecords(g)
 		}
 		s.sweep.done()
+		id, ok = s.sweep.next()
 	}
 
 	if _, more := s.sweep.next(); more {
@@ -103,7 +106,9 @@ func (s *State) expireGroup(g *group, checks int) (checked int, finished bool) {
 		s.sweep.partition = math.MinInt32
 		s.storeLastUsed(g)
 	}
-	if s.controls[g.id].isPending() { // a paused Kafka Streams group has no members
+
+	// A paused Kafka Streams group has no members, but still needs its offsets.
+	if s.controls[g.id].isPending() {
 		return 0, true
 	}
 

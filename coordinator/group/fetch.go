@@ -106,7 +106,9 @@ func (s *State) fetchGroup(
 		if f.version >= 10 {
 			found = f.topicByID(g, t.TopicID)
 		}
-		if found.errorCode == errLoading { // Java retries this error for a group, but not for a partition
+
+		// Java retries this error for a group, but not for a partition.
+		if found.errorCode == errLoading {
 			return nil, errLoading
 		}
 		var offsets *topicOffsets

@@ -26,7 +26,8 @@ func (in *Input) topicByName(name string) (t resolvedTopic) {
 		t.partitions = partitions
 		t.confirmed = !in.AcceptUnknownTopics
 		if in.AcceptUnknownTopics {
-			t.partitions = -1 // it may have grown since
+			// The topic may have grown since it was cached.
+			t.partitions = -1
 		}
 	case in.AcceptUnknownTopics && name != "" && len(name) <= maxTopicNameLength:
 		t.partitions = -1
@@ -64,7 +65,8 @@ func (in *Input) topicByID(g *group, id [16]byte) (t resolvedTopic) {
 	}
 
 	switch {
-	case in.AcceptUnknownTopics: // only the upstream can say that a topic does not exist
+	case in.AcceptUnknownTopics:
+		// Only the upstream can say that a topic does not exist.
 		t.errorCode = errLoading
 	case in.Topics.IsHidden("", id):
 		t.errorCode = errTopicDenied
@@ -122,13 +124,16 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 			found = in.topicByName(t.Topic)
 		}
 		topics = append(topics, found)
-		rejected = rejected || found.errorCode != 0 // even if it lists no partitions
+
+		// An unknown topic counts even if it lists no partitions.
+		rejected = rejected || found.errorCode != 0
 		empty = empty || len(t.Partitions) == 0
 		rt := kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 		rt.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(t.Partitions))
 		for j := range t.Partitions {
 			p := &t.Partitions[j]
-			rt.Partitions[j] = kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: found.errorCode}
+			rt.Partitions[j].Partition = p.Partition
+			rt.Partitions[j].ErrorCode = found.errorCode
 			switch {
 			case found.errorCode != 0:
 			case !found.has(p.Partition):
@@ -264,7 +269,8 @@ func (s *State) validateCommit(req *kmsg.OffsetCommitRequest) int16 {
 	if g == nil {
 		switch {
 		case req.Generation < 0:
-			g = s.addGroup(req.Group) // a simple group: offsets without members
+			// This creates a simple group, which has offsets but no members.
+			g = s.addGroup(req.Group)
 			g.lastUsed = s.now.UnixMilli()
 			return 0
 		case req.Version >= 9:
@@ -322,7 +328,8 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 
 	m := simpleGroup
 	if g != nil {
-		m = s.ensureMachine(g) // a simple group outlives its last offset, until the next sweep
+		// A simple group outlives its last offset, until the next sweep.
+		m = s.ensureMachine(g)
 	}
 
 	if info := m.info(); !info.empty && info.protocolType != consumerType && !s.duplicate {

@@ -67,7 +67,9 @@ func (w *Walk) Next() (id string, ok bool) {
 			continue
 		}
 		w.idValue.SetIterKey(w.iterators[0])
-		if len(w.iterators) > 1 || w.state.groups[w.id] == nil { // otherwise it was already visited
+
+		// The second iterator skips the groups that the first one has visited.
+		if len(w.iterators) > 1 || w.state.groups[w.id] == nil {
 			return w.id, true
 		}
 	}

@@ -81,8 +81,8 @@ func (c *control) keepsPaused(member string) bool {
 	return isClassic && IsCooperative(g.protocolName()) && reportsOwned(g.byID[member].protocols, c.Pauses.Has)
 }
 
-// IsCooperative reports whether a classic assignor is cooperative, going by its name. With a custom one whose name lacks
-// "cooperative", a pause may be reported as complete just before the members have revoked the partitions.
+// IsCooperative reports whether a classic assignor is cooperative, going by its name. With a custom one whose name
+// lacks "cooperative", a pause may be reported as complete just before the members have revoked the partitions.
 func IsCooperative(assignor string) bool { return strings.Contains(assignor, "cooperative") }
 
 // refusesJoin reports whether a join must be refused. Kafka Streams exits if its assignment is filtered, so its members

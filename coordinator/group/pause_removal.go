@@ -80,7 +80,8 @@ func (c *control) spares(g *classicGroup, member string) bool {
 	})
 }
 
-// pausesAreFollowed reports whether the rebalance for a pause or resume has ended, and no member has a paused partition.
+// pausesAreFollowed reports whether the rebalance for a pause or resume has ended, and no member has a paused
+// partition.
 func (c *control) pausesAreFollowed() bool {
 	if c.Reassign {
 		return false

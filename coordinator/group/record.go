@@ -110,7 +110,8 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 		k.session = r.Uuid()
 	case keyRemoval:
 		k.group = r.Span(32)
-	case keyLapse, keyRecovery: // singletons, with no further fields
+	case keyLapse, keyRecovery:
+		// There is only one record of each, so their keys have no further fields.
 	default:
 		k.recordType = recordTypes[k.keyType]
 		if k.recordType == nil {

@@ -90,7 +90,8 @@ func rejectReason(req kmsg.Request, code int16) RejectReason {
 			return RejectGroupType
 		}
 		if commit, ok := req.(*kmsg.OffsetCommitRequest); !ok {
-			return "" // the client will rejoin
+			// The client will rejoin.
+			return ""
 		} else if commit.MemberID == "" && commit.Generation < 0 {
 			return RejectNonMember
 		}
@@ -171,7 +172,8 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 		r.Why = fmt.Sprintf("the offset metadata for %s is longer than %d characters",
 			firstRejectedPartition(commit, response), s.cfg.OffsetMetadataMaxSize)
 		r.Hint = "commit less metadata, or raise --offset-metadata-max-bytes"
-	case code == errTopicDenied && commit != nil: // in a relayed response, the code may instead mean that Read is missing
+	case code == errTopicDenied && commit != nil:
+		// In a relayed response, the code may instead mean that Read is missing.
 		r.Reason = RejectPartition
 		r.Why = "ACLs hide " + firstRejectedPartition(commit, response) + " from the sidecars"
 	case r.Reason == RejectPartition && commit != nil:

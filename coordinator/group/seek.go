@@ -52,8 +52,8 @@ type assignmentCertainty uint8
 
 const (
 	assignmentsKnown assignmentCertainty = iota
-	// assignmentsInDoubt means that members may be following other assignments, so all of them count as holders. That is
-	// the case after a failover, and while they have yet to follow an earlier command.
+	// assignmentsInDoubt means that members may be following other assignments, so all of them count as holders. That
+	// is the case after a failover, and while they have yet to follow an earlier command.
 	assignmentsInDoubt
 )
 

@@ -79,7 +79,8 @@ func (l *sortedList[K, T]) empty() bool { return l.len() == 0 }
 func (l *sortedList[K, T]) from(first K) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		if l.long != nil {
-			l.long.AscendGreaterOrEqual(treeItem[K, T]{key: first}, func(i treeItem[K, T]) bool { return yield(i.element) })
+			visit := func(item treeItem[K, T]) bool { return yield(item.element) }
+			l.long.AscendGreaterOrEqual(treeItem[K, T]{key: first}, visit)
 		}
 		for i, _ := l.search(first); i < len(l.short); i++ {
 			if !yield(&l.short[i]) {

@@ -13,7 +13,9 @@ import (
 // those of a later Step or Tick.
 func (s *State) Step(now time.Time, in Input) Effects {
 	s.begin(now)
-	s.in = in // &in would escape to the heap through the interface calls
+
+	// The handlers get this copy, because &in would escape to the heap through the interface calls.
+	s.in = in
 	if api.TraitsOf(in.Request).Deduplicated {
 		duplicate, overtaken := s.checkDuplicate(&in.Client)
 		s.duplicate = duplicate
@@ -96,7 +98,8 @@ func (s *State) finish() Effects {
 	s.in = Input{}
 	if len(eff.Records) > 0 {
 		for i := range eff.Replies {
-			eff.Replies[i].ReadBarrier = false // replicating these records serves as the barrier
+			// Replicating these records serves as the barrier.
+			eff.Replies[i].ReadBarrier = false
 		}
 	}
 	return eff
@@ -112,7 +115,8 @@ func (s *State) flushGroups() {
 
 // reserveRecords preallocates space for n more records.
 func (s *State) reserveRecords(n int) {
-	both := make([]Record, 2*n) // one allocation for both
+	// The two lists share one allocation.
+	both := make([]Record, 2*n)
 	s.effects.Records = append(both[:0:n], s.effects.Records...)
 	s.effects.Previous = append(both[n:n:2*n], s.effects.Previous...)
 }

@@ -74,8 +74,8 @@ type Reply struct {
 	// Recent is set if a read barrier that started shortly before the request arrived is sufficient. This applies to
 	// successful heartbeats, which are almost certainly still valid a moment later, and harmless if not.
 	Recent bool
-	// AcksEarlier is set if the response acknowledges records that are not in the same Effects: those of an earlier copy
-	// of the request, or of an Edit that was made for it.
+	// AcksEarlier is set if the response acknowledges records that are not in the same Effects: those of an earlier
+	// copy of the request, or of an Edit that was made for it.
 	AcksEarlier bool
 }
 
