@@ -130,7 +130,7 @@ func Open(c Config) (*Node, error) {
 	return n, nil
 }
 
-// quarantines reports whether a corrupt store is moved aside. A node with peers can start empty and catch up from them,
+// quarantines reports whether a damaged store is quarantined. A node with peers can start empty and catch up from them,
 // whereas a node without peers would silently lose everything.
 func (c *Config) quarantines() bool {
 	return c.Cluster != nil && len(c.Cluster.Join) > 0

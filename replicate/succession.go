@@ -94,8 +94,8 @@ func BootstrapSuccessor(dir, lostID string, term uint64) (err error) {
 }
 
 // ErrSuperseded is returned by Open if the stored cluster has been replaced by a recovered one. The data directory must
-// be set aside before the node can start.
+// be quarantined before the node can start.
 var ErrSuperseded = errors.New("data directory belongs to a cluster that has been replaced by a recovery")
 
-// SetAside moves aside the contents of a superseded data directory and returns their new location.
-func SetAside(dir string) (aside string, err error) { return store.Quarantine(dir) }
+// Quarantine moves the data of a superseded cluster to a new subdirectory of dir, and returns that subdirectory.
+func Quarantine(dir string) (destination string, err error) { return store.Quarantine(dir) }

@@ -75,7 +75,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 		t.Errorf("%+v has %q", on.n.Status(), on.value("key"))
 	}
 	copies[1].stop()
-	if aside, err := SetAside(copies[1].dir); err != nil || aside == "" {
+	if destination, err := Quarantine(copies[1].dir); err != nil || destination == "" {
 		t.Fatal(err)
 	}
 	f.add(copies[1].dir, nil)
@@ -106,7 +106,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	if err := BootstrapSuccessor(last.dir, lost, term); err != nil {
 		t.Fatal(err)
 	}
-	if err := BootstrapSuccessor(copies[0].dir, lost, term); err != nil { // the stale replica is set aside
+	if err := BootstrapSuccessor(copies[0].dir, lost, term); err != nil { // the stale replica is quarantined
 		t.Fatal(err)
 	}
 	bootstrapNode := f.add(last.dir, nil)
@@ -164,7 +164,7 @@ func (f *fleet) liveSidecars(role string) (found []*sidecar) {
 	return found
 }
 
-func TestSupersededStoreIsNotOpened(t *testing.T) {
+func TestStoreOfSupersededClusterIsNotOpened(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1, nil)
 	f.put("key", "value")

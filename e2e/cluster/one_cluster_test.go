@@ -149,7 +149,7 @@ func TestUnrelatedClustersWithTheSameNameStayApart(t *testing.T) {
 	waitLogged(t, old, "no active sidecar, still waiting")
 	waitSummary(t, old, "is in use by")
 	if strings.Contains(strings.Join(old.Lines(), "\n"), "rejoining") {
-		t.Error("the sidecar has set its data aside")
+		t.Error("the sidecar has quarantined its data")
 	}
 }
 

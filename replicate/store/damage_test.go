@@ -347,9 +347,9 @@ func TestPowerLossWithoutFsyncIsRecoverable(t *testing.T) {
 		}
 	}
 	clearManifestMark(t, cut) // not recorded yet at the time of the power loss
-	aside := t.TempDir()
-	copySparse(t, cut, aside)
-	if s, err := Open(Options{Dir: aside, Quarantine: true}); err != nil {
+	copied := t.TempDir()
+	copySparse(t, cut, copied)
+	if s, err := Open(Options{Dir: copied, Quarantine: true}); err != nil {
 		t.Errorf("not quarantined: %v", err)
 	} else if err := s.Close(); err != nil {
 		t.Error(err)

@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// Quarantine moves aside the contents of a data directory that is not in use, as Open does with a damaged one. It
-// returns the subdirectory that now holds them. Only the three newest quarantines are kept.
-func Quarantine(dir string) (aside string, err error) {
+// Quarantine moves the contents of a data directory that is not in use to a new subdirectory, as Open does with a
+// damaged one, and returns that subdirectory. Only the three newest quarantines are kept.
+func Quarantine(dir string) (destination string, err error) {
 	log := slog.New(slog.DiscardHandler)
 	f, err := openDataDir(Options{Dir: dir, Logger: log}, log)
 	if err != nil {
 		return "", err
 	}
-	aside, err = f.quarantine(time.Now())
-	return aside, errors.Join(err, f.close(false))
+	destination, err = f.quarantine(time.Now())
+	return destination, errors.Join(err, f.close(false))
 }
 
 // Quarantined reports whether the directory contains quarantined data. If so, a fresh store has had state before.
@@ -26,8 +26,8 @@ func (s *Store) Quarantined() bool {
 	if s.dir == nil {
 		return false
 	}
-	aside, err := filepath.Glob(s.dir.path(quarantinePrefix + "*"))
-	return err == nil && len(aside) > 0
+	quarantines, err := filepath.Glob(s.dir.path(quarantinePrefix + "*"))
+	return err == nil && len(quarantines) > 0
 }
 
 // quarantine moves the database, the journal, the watermark, FORMAT and any incoming snapshot to a new subdirectory,
@@ -48,14 +48,14 @@ func (f *dataDir) quarantine(now time.Time) (string, error) {
 		}
 		older = older[1:]
 	}
-	aside := f.path(quarantinePrefix + now.UTC().Format("20060102T150405.000Z"))
-	if err := os.Mkdir(aside, 0o700); err != nil {
+	destination := f.path(quarantinePrefix + now.UTC().Format("20060102T150405.000Z"))
+	if err := os.Mkdir(destination, 0o700); err != nil {
 		return "", err
 	}
 	for _, name := range []string{databaseName, journalName, watermarkName, incomingSnapshotName, FormatName} {
-		if err := os.Rename(f.path(name), filepath.Join(aside, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.Rename(f.path(name), filepath.Join(destination, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}
 	}
-	return aside, syncDir(f.root)
+	return destination, syncDir(f.root)
 }

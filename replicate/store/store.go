@@ -98,12 +98,12 @@ func Open(opt Options) (*Store, error) {
 	err := s.open()
 	var damaged *DamagedError
 	if errors.As(err, &damaged) && opt.Quarantine && s.dir != nil && !s.Abandoned() {
-		aside, qerr := s.dir.quarantine(time.Now())
+		destination, qerr := s.dir.quarantine(time.Now())
 		if qerr != nil {
 			err = fmt.Errorf("quarantine damaged data in %s: %w", opt.Dir, errors.Join(qerr, err))
 		} else {
 			s.log.Error("data directory was damaged; starting as a new, empty node",
-				"dir", opt.Dir, "quarantine", aside, "reason", damaged.Reason,
+				"dir", opt.Dir, "quarantine", destination, "reason", damaged.Reason,
 				"hint", "the state will be copied from the other sidecars; check the disk")
 			err = s.open()
 		}

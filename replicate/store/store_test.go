@@ -315,9 +315,9 @@ func TestQuarantineStartsAsNewNode(t *testing.T) {
 		t.Fatal("the id was kept")
 	}
 	r.wantEnds(0, 0)
-	aside, _ := filepath.Glob(filepath.Join(r.opt.Dir, "quarantine-*", databaseName))
-	if len(aside) != 1 {
-		t.Fatalf("%v", aside)
+	quarantined, _ := filepath.Glob(filepath.Join(r.opt.Dir, "quarantine-*", databaseName))
+	if len(quarantined) != 1 {
+		t.Fatalf("%v", quarantined)
 	}
 	r.reopen() // nothing is left to quarantine
 	r.wantEnds(0, 0)

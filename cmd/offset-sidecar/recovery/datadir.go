@@ -47,7 +47,7 @@ func OpenNode(c replicate.Config, kafka api.Requester, self mirror.Identity) (*r
 
 // quarantine empties a data directory so that its sidecar can join another cluster. The old data stays on the disk.
 func quarantine(dir string, log *slog.Logger) error {
-	path, err := replicate.SetAside(dir)
+	path, err := replicate.Quarantine(dir)
 	if err != nil {
 		return err
 	}
