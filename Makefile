@@ -33,6 +33,6 @@ long:
 	E2E_LONG=1 go test -tags full -count 1 -timeout 3h -run Simulation ./coordinator/ownership
 faults:
 	STORE_FILLS=20 go test -tags full -count 1 -run FullDisk ./replicate/store
-	E2E_LONG=1 go test -tags full -count 1 -p 1 -timeout 1h -run 'Chaos|HandOver|Hundred|FailoversKeep' ./replicate ./coordinator ./coordinator/ownership/mirror ./coordinator/ownership/router
+	E2E_LONG=1 go test -tags full -count 1 -p 1 -timeout 1h -run 'Chaos|LeadershipTransfer|Handover|Hundred|FailoversKeep' ./replicate ./coordinator ./coordinator/ownership/mirror ./coordinator/ownership/router
 	E2E_LONG=1 go test -tags e2e -count 1 -p 1 -timeout 3h -v -run 'Killed|Stopped|AskedToStop|Rolling|Rollout|History|Kills|Partitions|Addresses|Wiped|NothingAck|Clocks|Fleet' ./e2e/...
 bench: ; go run ./e2e/bench $(BENCH)

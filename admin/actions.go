@@ -22,8 +22,8 @@ const MaxTraceDuration = 24 * time.Hour
 
 // Actions implements the admin server's POST routes.
 type Actions struct {
-	// Handover transfers this sidecar's leadership and vote to its peers, and returns a message for the user.
-	Handover func(ctx context.Context) (string, error)
+	// StepDown transfers this sidecar's leadership and vote to its peers, and returns a message for the user.
+	StepDown func(ctx context.Context) (string, error)
 	// Shutdown starts a graceful shutdown and returns immediately.
 	Shutdown func()
 	// Trace forces tracing of a group for the duration d, and returns a message for the user.
@@ -35,7 +35,7 @@ type Actions struct {
 func (s *Server) registerActions(mux *http.ServeMux) {
 	actions := s.probe.Actions
 	mux.Handle("POST /handover", s.requireActionHeader(func(w http.ResponseWriter, r *http.Request) {
-		text, err := actions.Handover(r.Context())
+		text, err := actions.StepDown(r.Context())
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return

@@ -33,7 +33,7 @@ func post(t *testing.T, url string, header ...string) (int, string) {
 
 func TestActionsRejectForgedRequests(t *testing.T) {
 	probe, done := healthy(), 0
-	probe.Actions = admin.Actions{Quit: true, Shutdown: func() { done++ }, Handover: func(context.Context) (string, error) { done++; return "", nil }}
+	probe.Actions = admin.Actions{Quit: true, Shutdown: func() { done++ }, StepDown: func(context.Context) (string, error) { done++; return "", nil }}
 	_, base := serve(t, probe)
 	for _, route := range []string{"/handover", "/shutdown"} {
 		if code, body := post(t, base+route); code != 403 || !strings.Contains(body, admin.ActionHeader) {
@@ -56,10 +56,10 @@ func TestActionsRejectForgedRequests(t *testing.T) {
 	}
 }
 
-func TestHandoverReportsItsResult(t *testing.T) {
+func TestStepDownReportsItsResult(t *testing.T) {
 	probe := healthy()
 	var failed error
-	probe.Actions.Handover = func(context.Context) (string, error) { return "done", failed }
+	probe.Actions.StepDown = func(context.Context) (string, error) { return "done", failed }
 	_, base := serve(t, probe)
 	if code, body := post(t, base+"/handover", admin.ActionHeader, "a"); code != 200 || body != "done\n" {
 		t.Errorf("%d %s", code, body)

@@ -55,7 +55,7 @@ func (r *replica) propose(encoder *entryEncoder, e *Entry) pendingEntry {
 	var b []byte
 	if p.err == nil {
 		b = encoder.encode(e)
-		// Check first: after a failed log write, raft steps down for a whole election timeout.
+		// Check first: after a failed log write, raft has no leader for a whole election timeout.
 		p.err = r.store.CheckFreeSpace(int64(len(b)))
 	}
 	if p.err != nil {

@@ -227,8 +227,8 @@ func TestClosedLeaderConnectionsTriggerElection(t *testing.T) {
 	})
 }
 
-// A leader that steps down closes its own connections, which must not delay any replica's return to the in-sync set.
-func TestSteppingDownImposesNoRejoinDelay(t *testing.T) {
+// A leader that resigns closes its own connections, which must not delay any replica's return to the in-sync set.
+func TestResigningImposesNoRejoinDelay(t *testing.T) {
 	overPipes(t, 3, 0, func(c *cluster, _ func(*raftMember)) {
 		leader := c.members[0]
 		for range 6 {

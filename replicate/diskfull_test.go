@@ -69,7 +69,7 @@ func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 	})
 	wait.For(t, "leader that stays", func() bool { return said.some("keeping leadership") })
 	if said.some("transferring leadership") {
-		t.Error("leadership was handed to a full disk")
+		t.Error("leadership was transferred to a full disk")
 	}
 	old := f.active()
 	for i, s := range f.all {
@@ -81,7 +81,7 @@ func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 	f.put("a", "3")
 }
 
-// A leader whose followers have no space must step down in order to close, or its pending entries would never complete.
+// A leader whose followers have no space must resign in order to close, or its pending entries would never complete.
 func TestLeaderThatCannotReplicateClosesInTime(t *testing.T) {
 	t.Parallel()
 	free, change := smallDisks(3)

@@ -259,7 +259,7 @@ func (m *muted) request(raft.ServerID) int {
 func (m *muted) response(raft.ServerID) bool { return true }
 
 // The transferee campaigns but another voter wins. The term ends, but the transfer has failed.
-func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
+func TestLeadershipTransferFailsIfAnotherVoterWins(t *testing.T) {
 	t.Parallel()
 	mute := make([]muted, 3)
 	f := newFleet(t, 3, func(i int, c *Config) {

@@ -188,7 +188,7 @@ func (b *readBarriers) endTerm(term uint64) {
 	}
 }
 
-// checkStalled resolves barriers that no response will resolve. It fails them if raft has stepped down for lack of a
+// checkStalled resolves barriers that no response will resolve. It fails them if the leader has resigned for lack of a
 // quorum, or if the local log write is stuck, in which case another leader is being elected. It completes them if
 // removing an unresponsive voter has left a quorum among the rest.
 func (b *readBarriers) checkStalled() {

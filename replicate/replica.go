@@ -137,7 +137,7 @@ func raftConfig(c Config, id raft.ServerID) *raft.Config {
 	rc.LocalID = id
 	rc.HeartbeatTimeout = c.RaftTimeout
 	rc.ElectionTimeout = c.RaftTimeout
-	// A leader steps down if it has not heard from a majority for the election timeout. A shorter time would depose one
+	// A leader resigns if it has not heard from a majority for the election timeout. A shorter time would depose one
 	// with slow responses: a CPU quota of 0.1 cores delays each process on the path by 90 ms.
 	//
 	// Reads must use a read barrier and never rely on this timeout. Voters ignore it when a candidate was told to
@@ -193,14 +193,14 @@ func (r *replica) reportStored() {
 func (r *replica) leadershipLoop() {
 	retry := time.NewTicker(r.electionTimeout)
 	defer retry.Stop()
-	var active, steppedDown uint64
+	var active, resigned uint64
 	for {
 		select {
 		case <-r.raft.LeaderCh():
 		case <-r.resignSignal:
-			if term, leading := r.leadership(); leading && term == r.resignTerm.Load() && term != steppedDown {
-				steppedDown = term
-				go r.stepDown(term) // a transfer can be slow, and blocks forever if a disk hangs
+			if term, leading := r.leadership(); leading && term == r.resignTerm.Load() && term != resigned {
+				resigned = term
+				go r.forceNewTerm(term) // a transfer can be slow, and blocks forever if a disk hangs
 			}
 		case <-retry.C: // retry, in case a barrier failed while we were still leader
 			if active != 0 && r.membership != nil {

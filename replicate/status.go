@@ -73,7 +73,7 @@ type statusService struct {
 	localStateVersion uint64    // incremented when localState changes
 	clusterID         uuid.UUID // the cluster that activeTerm, activeNode and pushedConfig describe
 	activeTerm        uint64    // highest term known to have had an active sidecar
-	activeNode        string    // the active sidecar in activeTerm; "" if it has stepped down
+	activeNode        string    // the active sidecar in activeTerm; "" if it is no longer active
 	activeChanged     chan struct{}
 	pushedConfig      pushedConfiguration
 }

@@ -87,9 +87,9 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 	return err
 }
 
-// stepDown transfers leadership to the most up-to-date voter that is not loading or, failing that, campaigns to force a
+// forceNewTerm transfers leadership to the most up-to-date voter that is not loading or, failing that, campaigns to force a
 // new term. With a full disk it only forces the new term: transferOnFullDisk finds out whether another voter has space.
-func (r *replica) stepDown(term uint64) {
+func (r *replica) forceNewTerm(term uint64) {
 	if !r.store.Full() {
 		for _, transferee := range r.transport.transferees() {
 			err := r.transferLeadership(term, transferee)

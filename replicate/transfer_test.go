@@ -247,7 +247,7 @@ func (ks *coordinatorCluster) active() (active *coordinatorNode) {
 
 // A transfer that gets no response delays commits briefly but keeps the activation, so nothing is rolled back or
 // reloaded however many offsets there are. A successful transfer costs less.
-func TestFailedHandOverOnlyDelaysCommits(t *testing.T) {
+func TestFailedLeadershipTransferOnlyDelaysCommits(t *testing.T) {
 	t.Parallel()
 	keys, rounds := tier.Size(1000, 1000, 20_000), 1
 	if os.Getenv("E2E_LONG") != "" {
@@ -261,8 +261,8 @@ func TestFailedHandOverOnlyDelaysCommits(t *testing.T) {
 	kept := 0
 	for try := 0; try < 5 && kept < rounds; try++ { // on a busy machine the activation may end for another reason
 		lost.Store(0)
-		before, after, slowest := ks.handOver(func(err error) bool { return err != nil && lost.Load() > 0 })
-		t.Logf("slowest commit while a hand-over is not answered: %v (goal 700ms); term %d, then %d", slowest, before, after)
+		before, after, slowest := ks.transferUntil(func(err error) bool { return err != nil && lost.Load() > 0 })
+		t.Logf("slowest commit while a transfer is not answered: %v (goal 700ms); term %d, then %d", slowest, before, after)
 		if before == after {
 			kept++
 		}
@@ -272,8 +272,8 @@ func TestFailedHandOverOnlyDelaysCommits(t *testing.T) {
 	}
 	lost.Store(-1)
 	for range rounds {
-		_, _, slowest := ks.handOver(func(err error) bool { return err == nil })
-		t.Logf("slowest commit while leadership is handed over: %v (goal 200ms)", slowest)
+		_, _, slowest := ks.transferUntil(func(err error) bool { return err == nil })
+		t.Logf("slowest commit while leadership is transferred: %v (goal 200ms)", slowest)
 	}
 	lost.Store(0)
 	slowest := ks.slowest(func() {
@@ -286,9 +286,9 @@ func TestFailedHandOverOnlyDelaysCommits(t *testing.T) {
 	t.Logf("slowest commit while the active one leaves, and none of its %d offers of the lead is answered: %v (goal 700ms)", lost.Load(), slowest)
 }
 
-// handOver repeats a transfer until its result satisfies wanted. It returns the terms before and after, and the longest
+// transferUntil repeats a transfer until its result satisfies wanted. It returns the terms before and after, and the longest
 // commit latency during it.
-func (ks *coordinatorCluster) handOver(wanted func(error) bool) (before, after uint64, slowest time.Duration) {
+func (ks *coordinatorCluster) transferUntil(wanted func(error) bool) (before, after uint64, slowest time.Duration) {
 	ks.Helper()
 	for range 20 {
 		leader := ks.active()
@@ -298,11 +298,11 @@ func (ks *coordinatorCluster) handOver(wanted func(error) bool) (before, after u
 		}
 		before = leader.coordinator.Status().Term
 		var err error
-		slowest = ks.slowest(func() { err = leader.node.HandOver(before, to.node.ID()) })
+		slowest = ks.slowest(func() { err = leader.node.TransferLeadership(before, to.node.ID()) })
 		if wanted(err) {
 			return before, ks.active().coordinator.Status().Term, slowest
 		}
 	}
-	ks.Fatal("no hand-over has ended as wanted")
+	ks.Fatal("no transfer has ended as wanted")
 	return 0, 0, 0
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// A leader whose disk hangs steps down, although raft alone would keep sending heartbeats.
+// A leader whose disk hangs resigns, although raft alone would keep sending heartbeats.
 func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	bubble(t, 3, 1, func(c *cluster) {
 		old := c.members[0]

@@ -72,7 +72,7 @@ func TestKilledFollowerBarelyDelaysCommits(t *testing.T) {
 
 // On SIGTERM the active sidecar transfers its leadership. Clients of the other sidecars barely notice, its own are
 // served until it exits, and no group rebalances.
-func TestTheActiveSidecarIsAskedToStopAndHandsOver(t *testing.T) {
+func TestTheActiveSidecarIsAskedToStopAndStepsDown(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
 	c, hosts := rig.StartClusterWithClientHosts(t, k)
@@ -86,7 +86,7 @@ func TestTheActiveSidecarIsAskedToStopAndHandsOver(t *testing.T) {
 		rig.Check(t, victim.Up())
 	}
 	rig.Check(t, c.WaitSettled(3))
-	rig.CheckTime(t, "slowest commit when the active sidecar hands over", slices.Max(pauses), 3*time.Second)
+	rig.CheckTime(t, "slowest commit when the active sidecar steps down", slices.Max(pauses), 3*time.Second)
 	rig.CheckAckedCommits(t, c, all...)
 	rig.CheckSteadyGroups(t, groups)
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // Kafka cannot fence the commit of a memberless group, so a successor would take a late one for a reset. The response is
-// lost here. The retry is due after 3 s, when the sidecar has lost its voters but has not stepped down yet.
+// lost here. The retry is due after 3 s, when the sidecar has lost its voters but has not resigned yet.
 func TestSidecarWithoutItsVotersDoesNotRetryACommitUpstream(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)

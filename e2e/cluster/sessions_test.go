@@ -14,7 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// A dead member's session still counts from its last heartbeat after a crash, and after a handover that follows it.
+// A dead member's session still counts from its last heartbeat after a crash, and if the successor then steps down.
 func TestFailoversDoNotRestartSessions(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)

@@ -76,7 +76,7 @@ func (g *migratingGroup) stopWatching(t *testing.T) {
 	g.WaitConsumedAtLeastOnce(t)
 }
 
-// Direct consumers are switched to three sidecars one by one. Their groups are adopted, and then handed back while
+// Direct consumers are switched to three sidecars one by one. Their groups are adopted, and then handed over while
 // the active sidecar is killed. No partition ever has two owners, and no record is skipped.
 func TestFleetMigratesWithoutDowntime(t *testing.T) {
 	t.Parallel()

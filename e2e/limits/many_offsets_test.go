@@ -46,7 +46,7 @@ func TestTheActiveSidecarIsKilledOrAskedToStopWithManyOffsets(t *testing.T) {
 		}))
 	}
 	rig.CheckTime(t, "pause when the active sidecar is killed", slices.Max(killed), 5*time.Second)
-	rig.CheckTime(t, "slowest commit when the active sidecar hands over", slices.Max(stopped), 3*time.Second)
+	rig.CheckTime(t, "slowest commit when the active sidecar steps down", slices.Max(stopped), 3*time.Second)
 	rig.CheckAckedCommits(t, c, all...)
 	for _, g := range []int{0, groups / 2, groups - 1} {
 		rig.CheckOffsetEverywhere(t, c, manyGroup(g), name, int64(g))

@@ -16,7 +16,7 @@ import (
 )
 
 // A KIP-848 group stays with the upstream cluster while its members switch to a sidecar. It is then adopted, mirrored
-// and handed back. No member exits and no record is skipped.
+// and handed over. No member exits and no record is skipped.
 func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)

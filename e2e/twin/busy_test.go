@@ -93,7 +93,7 @@ var gracefulStops = map[string]string{
 	"and-back":         "terminate" + allButOne + "; wait 2; start",
 }
 
-func TestPodsThatStopTogetherHandOverOnce(t *testing.T) {
+func TestPodsThatStopTogetherTransferLeadershipOnce(t *testing.T) {
 	k := startKafka(t)
 	rig.RunEach(t, gracefulStops, 1, func(t *testing.T, name, steps string) {
 		w := newTwin(t, k, currentBinary(t), "franz-go cooperative 10; start 1; settle; start; settle; "+steps)

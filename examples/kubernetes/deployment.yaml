@@ -70,7 +70,7 @@ spec:
           lifecycle:
             postStart: # delays the application until the sidecar accepts connections, sooner than a startupProbe can
               exec: {command: [/offset-sidecar, wait, "--http=127.0.0.1:19090", --timeout=60s]}
-            preStop: # hands over to the peers immediately, while the application is still committing
+            preStop: # steps down immediately, while the application is still committing
               exec: {command: [/offset-sidecar, handover]}
           resources:
             requests: {cpu: 50m, memory: 64Mi}

@@ -29,7 +29,7 @@ func (s *Store) Size() (used, free int64) {
 }
 
 // CheckFreeSpace returns ErrNoSpace if an append of size bytes would fail. A leader calls it to reject an entry up
-// front, because raft steps down when its log store fails.
+// front, because a raft leader becomes a follower when its log store fails.
 func (s *Store) CheckFreeSpace(size int64) error {
 	if s.dir == nil {
 		return nil
@@ -46,7 +46,7 @@ func (s *Store) Full() bool {
 }
 
 // HasHeadroom reports whether the store is comfortably short of Full. A node checks it before it accepts leadership, so
-// that it need not hand it over again immediately.
+// that it need not transfer it again immediately.
 func (s *Store) HasHeadroom() bool {
 	return s.dir == nil || !s.nearFileLimit.Load() && s.dir.guard.hasFree(2*FullMargin)
 }

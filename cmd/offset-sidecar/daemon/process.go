@@ -118,7 +118,7 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	go p.watchSecondSignal(s.logger, drained)
 	ctx, cancel := context.WithDeadline(context.Background(), until)
 	defer cancel()
-	go s.proxy.WatchExits(ctx) // during the handover, because SIGKILL may be a second away
+	go s.proxy.WatchExits(ctx) // while stepping down, because SIGKILL may be a second away
 	p.Command.sendSignal(sig)
 	blocked := time.AfterFunc(maxLeaveTimeout, func() { // on a full disk, the database waits for space
 		s.logger.Error("recovery is blocked, exiting")
@@ -128,7 +128,7 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	s.stopWatcher()
 	blocked.Stop()
 	leaveErr := s.Leave()
-	warnIfHandoverFailed(s.logger, leaveErr)
+	warnIfStepDownFailed(s.logger, leaveErr)
 	if p.Command.waitOrKill(ctx) {
 		s.logger.Warn("command did not exit within --max-drain and was killed", "max_drain", s.config.MaxDrain)
 		ctx, cancel = context.WithTimeout(context.Background(), time.Second) // for its connections to close
@@ -138,13 +138,13 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 		s.logger.Warn("--max-drain expired, closing client connections", "max_drain", s.config.MaxDrain, "err", err)
 	}
 	active := s.waitForPeers()
-	// A successor may have joined during the drain. If the first handover timed out, a second would only delay the release
-	// of the groups.
+	// A successor may have joined during the drain. If the first attempt to step down timed out, a second would only
+	// delay the release of the groups.
 	if active && leaveErr == nil {
 		timeout := min(time.Until(s.lingerDeadline()), maxLeaveTimeout)
 		leaveCtx, cancelLeave := context.WithTimeout(context.Background(), timeout)
 		defer cancelLeave()
-		warnIfHandoverFailed(s.logger, s.Handover(leaveCtx))
+		warnIfStepDownFailed(s.logger, s.StepDown(leaveCtx))
 		active = s.waitForPeers() // the successor may be stopping too
 	}
 	s.stopsLast.Store(active)
@@ -158,9 +158,9 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	return p.Command.exitError(sig, err)
 }
 
-func warnIfHandoverFailed(logger *slog.Logger, err error) {
+func warnIfStepDownFailed(logger *slog.Logger, err error) {
 	if err != nil {
-		logger.Warn("handover to peers did not complete before shutdown", "err", err,
+		logger.Warn("could not step down before shutdown", "err", err,
 			"hint", "the peers will detect that this sidecar has stopped")
 	}
 }

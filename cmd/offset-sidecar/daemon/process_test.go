@@ -42,7 +42,7 @@ func TestStoppingStaysWithinTheGracePeriod(t *testing.T) {
 }
 
 // The only sidecar has no successor when SIGTERM arrives. Its replacement joins while a client is still connected.
-func TestSidecarHandsOverToPeerThatJoinsDuringDrain(t *testing.T) {
+func TestSidecarStepsDownForPeerThatJoinsDuringDrain(t *testing.T) {
 	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	process := serve(t, t.TempDir(), kafka.Addrs())

@@ -43,7 +43,7 @@ const (
 	// and if every sidecar with a replica exited first, the remaining ones would have no data.
 	minLeaveTimeout = 3 * time.Second
 	maxLeaveTimeout = 25 * time.Second
-	handoverTimeout = 10 * time.Second // for a preStop hook; the handover is tried again at shutdown
+	stepDownTimeout = 10 * time.Second // for a preStop hook; the sidecar tries again at shutdown
 
 	exitWatchTime       = time.Minute     // after a preStop hook; twice the default grace period
 	removeExitedTimeout = 3 * time.Second // after the drain; long enough for a failover
@@ -81,7 +81,7 @@ type Sidecar struct {
 	draining      atomic.Bool
 	stopsLast     atomic.Bool  // it was still active after the drain; never set with --gossip off
 	joined        atomic.Bool  // it has been part of its cluster
-	lastHandover  atomic.Int64 // time of the last handover request, in Unix nanoseconds
+	lastStepDown  atomic.Int64 // time of the last request to step down, in Unix nanoseconds
 	drainDeadline atomic.Int64 // end of --max-drain, in Unix nanoseconds
 	closeErr      error        // error from closing the store
 }
@@ -353,18 +353,18 @@ func (s *Sidecar) requestStop() {
 	}
 }
 
-// Leave marks the sidecar as not ready and calls Handover. It is the first step of a shutdown.
+// Leave marks the sidecar as not ready and calls StepDown. It is the first step of a shutdown.
 func (s *Sidecar) Leave() error {
 	s.draining.Store(true)
 	s.stopWatcher()
 	timeout := min(max(s.drainTimeout(), minLeaveTimeout), maxLeaveTimeout)
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return s.Handover(ctx)
+	return s.StepDown(ctx)
 }
 
 func (s *Sidecar) drainTimeout() time.Duration {
-	return drainTimeout(s.config.MaxDrain, time.Since(time.Unix(0, s.lastHandover.Load())))
+	return drainTimeout(s.config.MaxDrain, time.Since(time.Unix(0, s.lastStepDown.Load())))
 }
 
 // drainTimeout returns maxDrain, reduced by the part of the grace period that a recent preStop hook has used.
@@ -376,32 +376,32 @@ func drainTimeout(maxDrain, sinceHook time.Duration) time.Duration {
 	return min(maxDrain, max(gracePeriod-sinceHook, minLeaveTimeout))
 }
 
-// Handover permanently transfers this sidecar's role to its peers. It keeps serving its clients by forwarding their
+// StepDown permanently transfers this sidecar's role to its peers. It keeps serving its clients by forwarding their
 // group requests.
-func (s *Sidecar) Handover(ctx context.Context) error {
+func (s *Sidecar) StepDown(ctx context.Context) error {
 	if s.mirror() != nil && len(s.node().Members()) > 1 { // a single sidecar flushes when it closes
 		s.mirror().Flush(ctx)
 	}
 	return s.node().Leave(ctx)
 }
 
-// handover implements 'offset-sidecar handover' and returns the message to print.
-func (s *Sidecar) handover(ctx context.Context) (string, error) {
-	s.lastHandover.Store(time.Now().UnixNano())
+// stepDownOnRequest implements 'offset-sidecar handover' without a group, and returns the message to print.
+func (s *Sidecar) stepDownOnRequest(ctx context.Context) (string, error) {
+	s.lastStepDown.Store(time.Now().UnixNano())
 	go func() { // as a preStop hook, it means that the application is about to exit; SIGTERM comes seconds after that
 		ctx, cancel := context.WithTimeout(context.Background(), exitWatchTime)
 		defer cancel()
 		s.proxy.WatchExits(ctx)
 	}()
-	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, stepDownTimeout)
 	defer cancel()
-	if err := s.Handover(ctx); err != nil {
+	if err := s.StepDown(ctx); err != nil {
 		return "", err
 	}
 	if role := s.node().Status().Role; role != replicate.RoleForwarder {
-		return "There is no other sidecar to hand over to, so this one keeps its role.", nil
+		return "There is no other sidecar to replace this one, so it keeps its role.", nil
 	}
-	return "Handed over. This sidecar keeps serving its clients and forwards their group requests.", nil
+	return "Stepped down. This sidecar keeps serving its clients and forwards their group requests.", nil
 }
 
 // Drain waits until all clients have disconnected, and returns an error if ctx is done first. It keeps serving all

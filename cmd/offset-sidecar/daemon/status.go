@@ -39,7 +39,7 @@ func (s *Sidecar) probe() admin.Probe {
 		Peek:       s.peek,
 		Metrics:    s.telemetry,
 		Actions: admin.Actions{
-			Handover: s.handover,
+			StepDown: s.stepDownOnRequest,
 			Shutdown: s.requestStop,
 			Trace:    s.traceGroup,
 			Quit:     s.config.Admin.Quit,

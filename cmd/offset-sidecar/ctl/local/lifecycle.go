@@ -43,11 +43,11 @@ func Shutdown(p *subcommand.Program) *cli.Command {
 // Handover returns the 'handover' subcommand.
 func Handover(p *subcommand.Program) *cli.Command {
 	c := p.NewCommand("handover [GROUP…]",
-		"transfer the local sidecar's role to its peers; with GROUP, migrate groups to the upstream cluster",
+		"make the local sidecar step down; with GROUP, migrate groups to the upstream cluster",
 		handover, subcommand.Flags("run", "admin"), subcommand.ExecuteFlag, remote.BootstrapFlag)
-	c.Description = "Without GROUP, the local sidecar gives up its leadership and its vote until it restarts, " +
-		"but keeps serving\n" +
-		"its clients. Use this in a preStop hook.\n\n" +
+	c.Description = "Without GROUP, the local sidecar steps down: it gives up its leadership and its vote " +
+		"until it restarts,\n" +
+		"but keeps serving its clients. Use this in a preStop hook.\n\n" +
 		"With GROUP, it reverses 'adopt': the upstream cluster owns the groups again, " +
 		"and their consumers keep running.\n" +
 		"They stay upstream until 'adopt'. Groups are migrated only with --execute."
@@ -150,7 +150,7 @@ func checkReady(ctx context.Context, transport *http.Transport, addr string) err
 // shutdown implements 'shutdown'. The sidecar responds once it has stopped.
 func shutdown(c *subcommand.Invocation) error { return remote.Post(c, "/shutdown") }
 
-// handover migrates the named groups upstream. Without arguments, it transfers the sidecar's role to its peers.
+// handover migrates the named groups upstream. Without arguments, it makes the local sidecar step down.
 func handover(c *subcommand.Invocation) error {
 	switch {
 	case len(c.Args) > 0 && c.IsSet("admin"):
@@ -160,7 +160,7 @@ func handover(c *subcommand.Invocation) error {
 		return migrate.To(c, remote.OwnerUpstream)
 	case c.Bool("execute") || c.IsSet("bootstrap"):
 		return c.UsageError("--execute and --bootstrap require a GROUP to migrate to the upstream cluster; " +
-			"omit them to transfer this sidecar's role to its peers")
+			"omit them to make this sidecar step down")
 	}
 	return remote.Post(c, "/handover")
 }
