@@ -317,7 +317,7 @@ var All = []Setting{
 		}},
 	{Name: "fsync", Default: "always", Arg: "always|never",
 		Usage: "whether to sync commits to disk; with never, " +
-			"a crash of the machine (not of the process) can lose commits",
+			"a crash of one machine (not of the process) can lose an acknowledged commit, even with peers",
 		set: func(c *Config, v string) error {
 			c.Replicate.Fsync = v == "always"
 			return OneOf(v, "always", "never")
