@@ -34,11 +34,15 @@ func (c *compactor) addWritten(n int64) {
 	c.bytesSincePass.Add(n)
 }
 
+// due reports whether it is time for a pass. Even an unchanged log needs one now and then, because its records expire.
 func (c *compactor) due(now time.Time) bool {
-	w, since := c.bytesSincePass.Load(), now.Sub(time.UnixMilli(c.lastPass.Load()))
-	return w >= max(compactBytes, c.sizeAfterPass.Load()/2) ||
-		w > 0 && since >= compactMaxDelay ||
-		since >= tombstoneAge/4
+	written := c.bytesSincePass.Load()
+	sincePass := now.Sub(time.UnixMilli(c.lastPass.Load()))
+
+	hasGrown := written >= max(compactBytes, c.sizeAfterPass.Load()/2)
+	hasOldWrites := written > 0 && sincePass >= compactMaxDelay
+	mayHaveExpired := sincePass >= tombstoneAge/4
+	return hasGrown || hasOldWrites || mayHaveExpired
 }
 
 // compactLoop runs compaction passes as they become due, until BeginClose.
@@ -313,15 +317,26 @@ func (c *compactRun) keep(r *Stored) (keep, tombstone bool) {
 	return true, false
 }
 
-// writeBack replaces the batch's blocks in the database, unless that would change nothing.
+// writeBack replaces the batch's blocks in the database, unless that would change nothing, and starts a new batch.
 func (c *compactRun) writeBack() error {
 	pairs := c.encode()
-	old, removed, expired := c.batchKeys, c.removed, c.expiredTombstones
-	c.batchKeys, c.kept, c.batchBytes, c.removed, c.expiredTombstones = nil, nil, 0, 0, nil
-	if removed == 0 && len(pairs) == len(old) {
+	oldKeys := c.batchKeys
+	expired := c.expiredTombstones
+	unchanged := c.removed == 0 && len(pairs) == len(oldKeys)
+	c.resetBatch()
+
+	if unchanged {
 		return nil
 	}
-	return c.s.rewrite(old, pairs, expired)
+	return c.s.rewrite(oldKeys, pairs, expired)
+}
+
+func (c *compactRun) resetBatch() {
+	c.batchKeys = nil
+	c.kept = nil
+	c.batchBytes = 0
+	c.removed = 0
+	c.expiredTombstones = nil
 }
 
 // encode packs the kept records into blocks. A block has one timestamp, so records share a block only if they are about

@@ -135,7 +135,9 @@ func (s *Store) Flush(index uint64) error {
 func (s *Store) flush(index uint64) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
-	dedup, limit := false, flushTxnBytes
+
+	dedup := false
+	limit := flushTxnBytes
 	for {
 		tail, bytes := s.tailUpTo(index)
 		if len(tail) == 0 {
@@ -144,8 +146,10 @@ func (s *Store) flush(index uint64) error {
 		if err := s.checkSpace(); err != nil {
 			return err
 		}
+
 		if !dedup && bytes >= dedupMinBytes {
-			dedup, limit = true, dedupTxnBytes
+			dedup = true
+			limit = dedupTxnBytes
 		}
 		w := s.newFlushWriter(dedup)
 		chunk := w.gather(tail, limit)
@@ -154,16 +158,19 @@ func (s *Store) flush(index uint64) error {
 			w = s.newFlushWriter(dedup)
 			chunk = w.gather(tail, limit)
 		}
+
 		written, err := w.write(s)
 		if err != nil {
 			return fmt.Errorf("flush entries %d to %d: %w", chunk[0].index, chunk[len(chunk)-1].index, err)
 		}
+
 		s.mu.Lock()
 		s.flushed = w.state
 		for i := range chunk {
 			s.tailBytes -= chunk[i].bytes
 		}
-		if s.tail = s.tail[len(chunk):]; len(s.tail) == 0 {
+		s.tail = s.tail[len(chunk):]
+		if len(s.tail) == 0 {
 			s.tail = nil
 		}
 		s.tailSpace.Broadcast()
@@ -223,9 +230,11 @@ func (w *flushWriter) gather(tail []tailEntry, limit int) (chunk []tailEntry) {
 // maxGrowth returns an upper bound on what e adds to the transaction. Only near the limit does it look up which keys
 // are new.
 func (w *flushWriter) maxGrowth(e *tailEntry, limit int) (bytes, records int) {
-	if !w.dedup || w.bytes+e.bytes <= limit && len(w.records)+len(e.records) <= MaxEntryRecords {
+	fitsWhole := w.bytes+e.bytes <= limit && len(w.records)+len(e.records) <= MaxEntryRecords
+	if !w.dedup || fitsWhole {
 		return e.bytes, len(e.records)
 	}
+
 	for p := range e.records {
 		r := &e.records[p]
 		bytes += recordBytes(r)

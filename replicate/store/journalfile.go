@@ -103,13 +103,16 @@ func scanJournal(b []byte, id uint64) *journalFile {
 	if string(b[:journalHeaderBytes]) != string(f.header(id)) {
 		return f
 	}
+
 	for at := journalHeaderBytes; ; {
 		index, n := f.parseEntry(b[at:])
-		if n == 0 || len(f.entryEnds) > 0 && index != f.nextIndex() {
+		if n == 0 {
 			break
 		}
 		if len(f.entryEnds) == 0 {
 			f.firstIndex = index
+		} else if index != f.nextIndex() {
+			break
 		}
 		at += n
 		f.entryEnds = append(f.entryEnds, uint32(at))

@@ -53,7 +53,8 @@ func (f *dataDir) quarantine(now time.Time) (string, error) {
 		return "", err
 	}
 	for _, name := range []string{databaseName, journalName, watermarkName, incomingSnapshotName, FormatName} {
-		if err := os.Rename(f.path(name), filepath.Join(destination, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		err := os.Rename(f.path(name), filepath.Join(destination, name))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}
 	}

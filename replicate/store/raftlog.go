@@ -245,13 +245,18 @@ func (l *RaftLog) recordAppend(entries []*raft.Log, size int, oldLast uint64) {
 	first, last := entries[0].Index, entries[len(entries)-1].Index
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.last == 0 || first < l.first {
 		l.first = first
 	}
 	if oldLast > last {
 		l.cache.clear()
 	}
-	l.last, l.lastStored, l.maxFailedIndex, l.suffixDeleted = last, last, last, false
+
+	l.last = last
+	l.lastStored = last
+	l.maxFailedIndex = last
+	l.suffixDeleted = false
 	l.bytes += int64(size)
 	for _, e := range entries {
 		l.cache.put(e)
@@ -336,6 +341,7 @@ func (l *RaftLog) deleteSuffix(lo, hi uint64) error {
 	if err := l.lowerWatermark(lo - 1); err != nil {
 		return fmt.Errorf("lower watermark: %w", err)
 	}
+
 	for lo <= hi {
 		from := max(lo, hi-min(hi, deleteChunk-1))
 		size, err := l.deleteChunk(from, hi)
@@ -343,12 +349,15 @@ func (l *RaftLog) deleteSuffix(lo, hi uint64) error {
 			return err
 		}
 		hi = from - 1
+
 		l.mu.Lock()
 		l.bytes -= size
 		l.last = hi
 		l.lastStored = min(l.lastStored, l.last)
 		if l.first > l.last {
-			l.first, l.last, l.bytes = 0, 0, 0
+			l.first = 0
+			l.last = 0
+			l.bytes = 0
 		}
 		l.mu.Unlock()
 	}

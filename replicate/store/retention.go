@@ -112,9 +112,12 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 		}
 		return levels
 	}
-	peak, until := c.isPeak[0], c.supersededAt[0]
-	c.isPeak, c.supersededAt = c.isPeak[1:], c.supersededAt[1:]
+
+	peak := c.isPeak[0]
+	until := c.supersededAt[0]
 	endsGap := afterGap && !c.precedesGap[0]
+	c.isPeak = c.isPeak[1:]
+	c.supersededAt = c.supersededAt[1:]
 	c.precedesGap = c.precedesGap[1:]
 
 	age := c.now.Sub(time.UnixMilli(until))
@@ -123,19 +126,29 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 		if level == 0 {
 			limit = math.MaxInt32
 		}
-		exempt := peak && p.rewinds <= limit || position < p.prevPosition && p.rewinds < limit
+
+		// Both records of a rewind are kept. p.rewinds counts the rewind at its peak, but no longer after it.
+		startsKeptRewind := peak && p.rewinds <= limit
+		endsKeptRewind := position < p.prevPosition && p.rewinds < limit
+		exempt := startsKeptRewind || endsKeptRewind || endsGap
+
 		every, ok := intervalAt(rules, age)
 		isSample := until-timestamp >= every || timestamp/every != p.prevTime/every
-		if ok && (exempt || endsGap || isSample) {
+		if ok && (exempt || isSample) {
 			levels |= 1 << level
 		}
 	}
+
 	if peak {
 		p.rewinds--
 	}
 	if position != p.prevPosition || p.prevTime == 0 || endsGap {
-		p.prevTime, p.prevPosition, p.prevKept = timestamp, position, 0
+		p.prevTime = timestamp
+		p.prevPosition = position
+		p.prevKept = 0
 	}
+
+	// Each level keeps only one of a run of records with the same position.
 	levels &^= p.prevKept
 	p.prevKept |= levels
 	return levels

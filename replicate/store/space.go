@@ -48,7 +48,10 @@ func (s *Store) Full() bool {
 // HasHeadroom reports whether the store is comfortably short of Full. A node checks it before it accepts leadership, so
 // that it need not transfer it again immediately.
 func (s *Store) HasHeadroom() bool {
-	return s.dir == nil || !s.nearFileLimit.Load() && s.dir.guard.hasFree(2*FullMargin)
+	if s.dir == nil {
+		return true
+	}
+	return !s.nearFileLimit.Load() && s.dir.guard.hasFree(2*FullMargin)
 }
 
 // BlockedOnDisk reports whether the database has been blocked on a full disk for over a second. It cannot be closed

@@ -100,20 +100,25 @@ func (g *spaceGuard) check(size int64) error {
 	if g.takeCached(now, size) {
 		return nil
 	}
+
 	free, total, err := g.diskSpace(g.dir)
 	if err != nil {
 		return fmt.Errorf("get free space of %s: %w", g.dir, err)
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	need := g.floor(total) + size
-	if g.cachedFree, g.cachedUntil = free-need, now.Add(g.cacheTTL); free >= need {
+	g.cachedFree = free - need
+	g.cachedUntil = now.Add(g.cacheTTL)
+	if free >= need {
 		if g.lowOnSpace {
 			g.log.Warn("disk space recovered; accepting writes", "dir", g.dir, "free", free)
 		}
 		g.lowOnSpace = false
 		return nil
 	}
+
 	if !g.lowOnSpace {
 		g.log.Error("disk space is low; rejecting writes", "dir", g.dir, "free", free, "needed", need,
 			"hint", "free some space or enlarge the volume")
@@ -202,13 +207,18 @@ func (g *spaceGuard) createBallast() {
 		return
 	}
 	free, total, err := g.diskSpace(g.dir)
+	if err != nil {
+		return
+	}
+
 	size := min(ballastBytes, total/8)
-	if info, serr := os.Stat(g.ballastPath); serr == nil && info.Size() == size || err != nil {
+	if info, err := os.Stat(g.ballastPath); err == nil && info.Size() == size {
 		return
 	}
 	if free < g.floor(total)+ballastHeadroom*size {
 		return
 	}
+
 	f, err := os.OpenFile(g.ballastPath, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		g.log.Debug("failed to create the ballast file", "err", err)
@@ -227,20 +237,25 @@ func (g *spaceGuard) retryAllocate(allocateBlocks func() error) error {
 	if err == nil {
 		return nil
 	}
+
 	g.mu.Lock()
-	if g.blockedCount++; g.blockedCount == 1 {
+	g.blockedCount++
+	if g.blockedCount == 1 {
 		g.blockedSince = time.Now()
 		g.log.Error("disk is full; database is blocked", "dir", g.dir, "hint", "free some space or enlarge the volume")
 	}
 	g.mu.Unlock()
+
 	for ; err != nil; err = allocateBlocks() {
 		if !g.deleteBallast("the disk is full") {
 			time.Sleep(allocateRetryInterval)
 		}
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.blockedCount--; g.blockedCount == 0 {
+	g.blockedCount--
+	if g.blockedCount == 0 {
 		g.log.Warn("database is no longer blocked", "dir", g.dir,
 			"after", time.Since(g.blockedSince).Round(time.Millisecond))
 	}

@@ -94,7 +94,11 @@ func Open(opt Options) (*Store, error) {
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	s.tailSpace = sync.NewCond(&s.mu)
-	s.raftLog.s, s.stable.s, s.snapshots.s, s.local.s = s, s, s, s
+	s.raftLog.s = s
+	s.stable.s = s
+	s.snapshots.s = s
+	s.local.s = s
+
 	err := s.open()
 	var damaged *DamagedError
 	if errors.As(err, &damaged) && opt.Quarantine && s.dir != nil && !s.Abandoned() {
@@ -112,6 +116,7 @@ func Open(opt Options) (*Store, error) {
 		s.shutdown()
 		return nil, err
 	}
+
 	if !s.opt.LocalOnly {
 		s.workers.Go(s.maintenanceLoop)
 		s.workers.Go(s.compactLoop)

@@ -130,14 +130,21 @@ func (d *verifier) checkOrphanTables(names []string) error {
 		if _, known := d.manifest.tables[id]; known || id <= d.manifest.rewrittenUpTo {
 			continue
 		}
+
 		b, err := os.ReadFile(filepath.Join(d.dir, name))
 		if err != nil {
 			return err
 		}
 		version, err := verifyTable(b)
-		if err != nil || version <= d.maxVersion || d.firstWALVersion > 0 && d.firstWALVersion <= version {
-			continue // half written, or its data exists elsewhere
+		if err != nil {
+			continue // a crash left it half written
 		}
+		isInLiveTables := version <= d.maxVersion
+		isInLogs := d.firstWALVersion > 0 && d.firstWALVersion <= version
+		if isInLiveTables || isInLogs {
+			continue
+		}
+
 		// A power loss under --fsync never can also cause this, if the table reached the disk and the log did not.
 		return &CorruptError{File: ManifestName, OrphanTable: name, Problem: fmt.Sprintf(
 			"does not list %s, which has the only copy of transactions up to %d: "+

@@ -128,12 +128,16 @@ func (d *verifier) check() error {
 // recreates.
 func (d *verifier) removeIfInvalid(name string, valid func([]byte) bool) error {
 	b, err := os.ReadFile(filepath.Join(d.dir, name))
-	if errors.Is(err, fs.ErrNotExist) || err == nil && valid(b) {
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
+	if valid(b) {
+		return nil
+	}
+
 	d.log.Warn("recreating a damaged database file that holds no data", "file", filepath.Join(d.dir, name))
 	return os.Remove(filepath.Join(d.dir, name))
 }
@@ -150,7 +154,10 @@ func validValueLog(b []byte) bool {
 
 // validDiscard reports whether b is a usable DISCARD file. It counts garbage in the value log, so it must be all zeros.
 func validDiscard(b []byte) bool {
-	return len(b) == 0 || len(b) == discardBytes && allZero(b)
+	if len(b) == 0 {
+		return true
+	}
+	return len(b) == discardBytes && allZero(b)
 }
 
 // validKeyRegistry reports whether b is a key registry without keys. The database is never encrypted.
@@ -186,6 +193,13 @@ func (d *verifier) checkTable(id uint64) error {
 	return nil
 }
 
+// walPosition is the end of a transaction in the write-ahead logs.
+type walPosition struct {
+	version uint64
+	file    string
+	offset  int
+}
+
 // checkLogs checks that the write-ahead logs have no missing transactions and reach the acknowledged version. The
 // newest log may end in a transaction that was torn by a crash.
 func (d *verifier) checkLogs(names []string) error {
@@ -198,11 +212,11 @@ func (d *verifier) checkLogs(names []string) error {
 		numbers[name] = n
 	}
 	slices.SortFunc(names, func(a, b string) int { return numbers[a] - numbers[b] })
-	// last is the newest transaction so far, and it ends at byte end of file at. It is unknown until a log has content.
-	// The tables cannot supply it, because a compaction may have dropped their newest transaction if that was a
-	// deletion.
-	known, last, end, at := false, uint64(0), 0, ""
-	number := 0
+
+	// newest is the newest transaction so far. It is nil until a log has content. The tables cannot supply it, because
+	// a compaction may have dropped their newest transaction if that was a deletion.
+	var newest *walPosition
+	previousNumber := 0
 	for _, name := range names {
 		b, err := os.ReadFile(filepath.Join(d.dir, name))
 		if err != nil {
@@ -212,31 +226,38 @@ func (d *verifier) checkLogs(names []string) error {
 			return corrupt(name, "has a damaged header")
 		}
 		w := scanWAL(b)
-		if number > 0 && numbers[name] > number+1 {
-			// Badger keeps an old log while a reader uses it, but deletes later ones. Their transactions are in tables.
-			known, d.firstWALVersion = known && d.maxVersion <= last, 0
+
+		// Badger keeps an old log while a reader uses it, but deletes later ones. Their transactions are in tables.
+		followsGap := previousNumber > 0 && numbers[name] > previousNumber+1
+		if followsGap {
+			d.firstWALVersion = 0
+			if newest != nil && d.maxVersion > newest.version {
+				newest = nil
+			}
 		}
-		number = numbers[name]
+		previousNumber = numbers[name]
 		if w.firstVersion > 0 && (d.firstWALVersion == 0 || w.firstVersion < d.firstWALVersion) {
 			d.firstWALVersion = w.firstVersion
 		}
-		switch {
-		case w.lastVersion == 0 && w.zeroTail:
-			continue // not used yet
-		case w.lastVersion == 0 && !known:
-			known, last, end, at = true, d.maxVersion, w.validBytes, name
+
+		// A log without a complete transaction is either unused, and then all zeros, or torn in its first one.
+		if w.lastVersion == 0 {
+			if !w.zeroTail && newest == nil {
+				newest = &walPosition{version: d.maxVersion, file: name, offset: w.validBytes}
+			}
 			continue
-		case w.lastVersion == 0:
-			continue
-		case known && w.firstVersion > last+1:
-			return corrupt(at, "is damaged at byte %d: transactions %d to %d are missing", end, last+1, w.firstVersion-1)
 		}
-		known, last, end, at = true, w.lastVersion, w.validBytes, name
+		if newest != nil && w.firstVersion > newest.version+1 {
+			return corrupt(newest.file, "is damaged at byte %d: transactions %d to %d are missing",
+				newest.offset, newest.version+1, w.firstVersion-1)
+		}
+		newest = &walPosition{version: w.lastVersion, file: name, offset: w.validBytes}
 	}
-	if known && last < d.ackedVersion {
-		return &CorruptError{File: at, TailLost: true, Problem: fmt.Sprintf(
+
+	if newest != nil && newest.version < d.ackedVersion {
+		return &CorruptError{File: newest.file, TailLost: true, Problem: fmt.Sprintf(
 			"ends at byte %d with transaction %d, but everything up to %d was acknowledged",
-			end, last, d.ackedVersion)}
+			newest.offset, newest.version, d.ackedVersion)}
 	}
 	return nil
 }

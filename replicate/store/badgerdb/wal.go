@@ -53,10 +53,14 @@ scan:
 		default:
 			open = e.Version()
 		}
+
+		// This entry completes the open transaction.
 		if w.firstVersion == 0 {
 			w.firstVersion = open
 		}
-		w.lastVersion, w.validBytes, open = open, at, 0
+		w.lastVersion = open
+		w.validBytes = at
+		open = 0
 	}
 	w.zeroTail = allZero(b[w.validBytes:])
 	return w
@@ -108,10 +112,14 @@ func RemoveEmptyLogs(dir string, log *slog.Logger) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read %s: %w", dir, err)
 	}
+
 	for _, e := range names {
-		if suffix := filepath.Ext(e.Name()); suffix != WALSuffix && suffix != ValueLogSuffix || !e.Type().IsRegular() {
+		suffix := filepath.Ext(e.Name())
+		isLog := suffix == WALSuffix || suffix == ValueLogSuffix
+		if !isLog || !e.Type().IsRegular() {
 			continue
 		}
+
 		name := filepath.Join(dir, e.Name())
 		info, err := e.Info()
 		if err == nil && info.Size() == 0 {
