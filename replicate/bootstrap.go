@@ -86,6 +86,7 @@ func (b *bootstrapper) run(ctx context.Context) error {
 		_, _, err := b.createCluster(noAgreementNeeded)
 		return err
 	}
+
 	startTime := time.Now()
 	discoveryEnd := startTime.Add(b.timing.discoveryWait + rand.N(b.timing.discoveryWait/3+1))
 	var reported time.Time
@@ -96,28 +97,36 @@ func (b *bootstrapper) run(ctx context.Context) error {
 		why := ""
 		if exists, advice := b.findCluster(); exists {
 			delay = b.timing.reportInterval // a forwarder may remain in this state forever
-		} else if why = advice; why == "" {
+		} else if advice != "" {
+			why = advice
+		} else {
 			var created bool
 			var err error
 			created, why, err = b.attemptBootstrap(ctx, !time.Now().Before(discoveryEnd))
-			switch {
-			case ctx.Err() != nil || created && err == nil:
+			bootstrapped := created && err == nil
+			if bootstrapped || ctx.Err() != nil {
 				return nil
-			case err != nil: // for example, a full disk
-				if why = fmt.Sprintf("bootstrap failed and will be retried: %v", err); why != lastWhy {
+			}
+			if err != nil { // for example, a full disk
+				why = fmt.Sprintf("bootstrap failed and will be retried: %v", err)
+				if why != lastWhy {
 					b.log.Error("bootstrap failed; will retry", "err", err)
 				}
 			}
 		}
+
 		if b.setWaitReason != nil && why != lastWhy {
 			b.setWaitReason(why)
 		}
 		lastWhy = why
+
 		now := time.Now()
-		if why != "" && now.Sub(startTime) >= b.timing.reportInterval && now.Sub(reported) >= b.timing.reportInterval {
+		reportIsDue := now.Sub(startTime) >= b.timing.reportInterval && now.Sub(reported) >= b.timing.reportInterval
+		if why != "" && reportIsDue {
 			reported = now
 			b.log.Warn("sidecar has not joined a cluster yet", "waiting", why)
 		}
+
 		select {
 		case <-changed:
 			select {

@@ -36,7 +36,9 @@ var (
 // loadPosition loads the apply position from the store.
 func (f *fsm) loadPosition() {
 	state := f.store.State()
-	f.appliedIndex, f.entryTerm, f.nextSequence = state.Index, state.EntryTerm, state.NextSequence
+	f.appliedIndex = state.Index
+	f.entryTerm = state.EntryTerm
+	f.nextSequence = state.NextSequence
 }
 
 // notifyConfiguration passes the stored configuration to onConfiguration.

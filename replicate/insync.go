@@ -104,11 +104,16 @@ func (s *insyncSet) beginTerm(term uint64) {
 
 // resetTerm resets the set for a new term.
 func (s *insyncSet) resetTerm(term uint64) {
-	s.term, s.termEnded, s.inSyncCount, s.reportedMatch = term, false, 0, 0
+	s.term = term
+	s.termEnded = false
+	s.inSyncCount = 0
+	s.reportedMatch = 0
+
 	s.members = nil
 	if c := s.configuration(); len(c.Servers) > 0 {
 		s.setMembers(c)
 	}
+
 	for id, r := range s.replicas {
 		s.replicas[id] = &replicaProgress{
 			lastIndexAtSend: noIndex,
@@ -230,10 +235,12 @@ func (s *insyncSet) recordSend(id raft.ServerID, term, last uint64) (previous ui
 func (s *insyncSet) recordAck(id raft.ServerID, term, index, previous uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	r := s.replicas[id]
 	if term != s.term || r == nil {
 		return
 	}
+
 	if now.Sub(r.lastContact) > s.leaderTimeout {
 		r.steadySince = now
 	}
@@ -241,21 +248,33 @@ func (s *insyncSet) recordAck(id raft.ServerID, term, index, previous uint64, no
 	if index == 0 {
 		return
 	}
+
 	r.match = max(r.match, index)
 	if r.inSync {
 		s.notify()
 		return
 	}
+
 	// If previous is noIndex, the comparison always fails.
-	if r.match >= previous && !s.termEnded && (s.members == nil || s.members[id]) && !now.Before(r.rejoinAt) {
-		r.inSync, r.inSyncSince = true, now
-		s.inSyncCount++
-		s.reportedMatch = s.minMatch()
-		s.logger.Info("replica is in sync", "node", id, "term", s.term)
-		if s.timer == nil && r.match < s.lastIndex {
-			s.armTimer(maxReplicaLag + appendTimeResolution)
-		}
+	caughtUp := r.match >= previous
+	if !caughtUp || !s.mayJoin(id, r, now) {
+		return
 	}
+
+	r.inSync = true
+	r.inSyncSince = now
+	s.inSyncCount++
+	s.reportedMatch = s.minMatch()
+	s.logger.Info("replica is in sync", "node", id, "term", s.term)
+	if s.timer == nil && r.match < s.lastIndex {
+		s.armTimer(maxReplicaLag + appendTimeResolution)
+	}
+}
+
+// mayJoin reports whether a replica that has caught up may join the set now. The caller holds mu.
+func (s *insyncSet) mayJoin(id raft.ServerID, r *replicaProgress, now time.Time) bool {
+	wasRemoved := s.members != nil && !s.members[id]
+	return !s.termEnded && !wasRemoved && !now.Before(r.rejoinAt)
 }
 
 // connClosed removes a replica because a connection used in term has closed.

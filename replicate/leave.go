@@ -52,8 +52,8 @@ func (m *membership) leaver() leaver {
 
 // leave blocks until the node has been removed or no node remains that could replace it. If ctx is done first, the
 // cluster is one voter short until the others detect the exit. A node outside the configuration only sets the leaving
-// tag, so that it is not made a standby. If all its peers are already leaving, a replica does not set the tag. They then
-// leave it as the last replica, and it serves its clients until they disconnect.
+// tag, so that it is not made a standby. If all its peers are already leaving, a replica does not set the tag. It then
+// replaces them, and serves its clients until they disconnect.
 func (l leaver) leave(ctx context.Context) error {
 	if l.hasReplica() && !l.hasReplacement(refuteWindow) {
 		return nil

@@ -25,11 +25,18 @@ func (n *Node) Level() int {
 
 // lowestLevel implements Level. servers is the local raft configuration, and pushed is the one pushed by the leader.
 func lowestLevel(members []gossip.Member, servers []raft.Server, pushed []string) int {
+	hasReplica := func(id string) bool {
+		if len(servers) == 0 {
+			return slices.Contains(pushed, id)
+		}
+		return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id })
+	}
+
 	level := math.MaxInt
 	for _, g := range members {
-		hasReplica := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == g.ID }) ||
-			len(servers) == 0 && slices.Contains(pushed, g.ID)
-		if g.Tags[gossip.TagRequestedRole] != RoleClient && (g.Alive() || hasReplica) {
+		isClient := g.Tags[gossip.TagRequestedRole] == RoleClient
+		canBecomeActive := !isClient && (g.Alive() || hasReplica(g.ID))
+		if canBecomeActive {
 			memberLevel, _ := strconv.Atoi(g.Tags[gossip.TagLevel]) // 0 for versions without the tag
 			level = min(level, memberLevel)
 		}

@@ -208,16 +208,21 @@ func (n *Node) Members() []MemberInfo {
 			InSync:  true,
 		}}
 	}
+
 	_, active, _ := n.Active()
 	if !n.HasActive() { // Active keeps returning the last active node until there is a new one
 		active = ""
 	}
+
 	m.mu.Lock()
 	configuration := m.configuration
 	m.mu.Unlock()
 	// A forwarder relies on the configuration pushed by the leader, because the tags of dead members are stale.
 	_, _, pushed, _ := m.status.configuration()
-	infos, ownTags, ownSeeds := map[string]*MemberInfo{}, m.tags(), m.config.seedsHash()
+
+	infos := map[string]*MemberInfo{}
+	ownTags := m.tags()
+	ownSeeds := m.config.seedsHash()
 	for _, g := range m.gossip.Members() {
 		infos[g.ID] = &MemberInfo{
 			ID:            g.ID,
@@ -235,8 +240,9 @@ func (n *Node) Members() []MemberInfo {
 			OtherSeeds:    g.Tags[gossip.TagSeeds] != ownSeeds,
 			ClientACLs:    g.Tags[gossip.TagClientACLs] == "1",
 		}
-		// The configuration is more recent than the tags.
-		if len(configuration.Servers) > 0 || len(pushed) > 0 && !slices.Contains(pushed, g.ID) {
+		// The configuration is more recent than the tags. The next loop sets the roles of the nodes that are in it.
+		missingFromPushed := len(pushed) > 0 && !slices.Contains(pushed, g.ID)
+		if len(configuration.Servers) > 0 || missingFromPushed {
 			infos[g.ID].Role = RoleForwarder
 		}
 	}
@@ -246,6 +252,7 @@ func (n *Node) Members() []MemberInfo {
 		}
 		infos[string(s.ID)].Role = roleIn(configuration, s.ID)
 	}
+
 	all := make([]MemberInfo, 0, len(infos))
 	for _, id := range slices.Sorted(maps.Keys(infos)) {
 		infos[id].Active = id == active
@@ -260,7 +267,10 @@ func addReplicaInfo(members []MemberInfo, replicas []replicaStatus) {
 	for _, r := range replicas {
 		if i := slices.IndexFunc(members, func(m MemberInfo) bool { return m.ID == r.Node }); i >= 0 {
 			m := &members[i]
-			m.Tracked, m.Lag, m.InSync, m.LastContact = true, r.Lag, r.InSync, time.Duration(r.Contact)*time.Millisecond
+			m.Tracked = true
+			m.Lag = r.Lag
+			m.InSync = r.InSync
+			m.LastContact = time.Duration(r.Contact) * time.Millisecond
 		}
 	}
 }

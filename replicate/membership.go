@@ -383,10 +383,12 @@ func (m *membership) raftConnClosed(from string) {
 func (m *membership) stopReplica(r *replica) {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
+
 	n := m.node
 	if m.ctx.Err() != nil || !n.runningReplica.CompareAndSwap(r, nil) {
 		return
 	}
+
 	n.log.Info("removed from the raft configuration; continuing as a forwarder")
 	if err := n.store.Local().Put(removedKey, []byte{1}); err != nil {
 		n.log.Warn("failed to record removal from the raft configuration", "err", err)
@@ -394,8 +396,11 @@ func (m *membership) stopReplica(r *replica) {
 	if err := r.shutdown(n.setCloseStep); err != nil {
 		n.log.Warn("failed to stop the replica", "err", err)
 	}
+
 	m.mu.Lock()
-	m.configuration, m.configIndex, m.memberIndex = raft.Configuration{}, 0, 0
+	m.configuration = raft.Configuration{}
+	m.configIndex = 0
+	m.memberIndex = 0
 	m.mu.Unlock()
 	m.tagsChanged()
 }

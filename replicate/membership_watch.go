@@ -27,20 +27,26 @@ func (m *membership) followGossip() {
 		m.mu.Lock()
 		configuration := m.configuration
 		m.mu.Unlock()
+
 		var voters []string
 		r := m.node.runningReplica.Load()
 		for _, other := range m.gossip.Members() {
 			if other.State == gossip.Leaving && r != nil {
 				r.transport.insync.removeLeaving(raft.ServerID(other.ID), time.Now())
 			}
-			if other.ID != string(m.node.id) && other.Alive() && (other.Tags[gossip.TagRole] == RoleVoter ||
-				roleIn(configuration, raft.ServerID(other.ID)) == RoleVoter || slices.Contains(pushed, other.ID)) {
+			if other.ID == string(m.node.id) || !other.Alive() {
+				continue
+			}
+			voterByTag := other.Tags[gossip.TagRole] == RoleVoter
+			voterByConfiguration := roleIn(configuration, raft.ServerID(other.ID)) == RoleVoter
+			if voterByTag || voterByConfiguration || slices.Contains(pushed, other.ID) {
 				voters = append(voters, other.ID)
 			}
 		}
 		m.status.setVoters(voters)
 		m.adoptIdentity(m.gossip.Members())
 		m.closeMismatchedForward()
+
 		select {
 		case <-changed:
 		case <-pushedChanged:
@@ -62,12 +68,16 @@ func (m *membership) followConfiguration() {
 	var pastGrace *replica
 	for {
 		_, index, ids, changed := m.status.configuration()
-		if r := m.node.runningReplica.Load(); r != nil && len(ids) > 0 && !slices.Contains(ids, string(m.node.id)) {
+		excluded := len(ids) > 0 && !slices.Contains(ids, string(m.node.id))
+		if r := m.node.runningReplica.Load(); r != nil && excluded {
 			memberIndex := m.lastIndexAsMember()
-			if memberIndex > 0 && index > memberIndex || memberIndex == 0 && r == pastGrace {
+			wasRemoved := memberIndex > 0 && index > memberIndex
+			wasNeverAdded := memberIndex == 0 && r == pastGrace
+			if wasRemoved || wasNeverAdded {
 				m.stopReplica(r)
 			}
 		}
+
 		select {
 		case <-changed:
 		case pastGrace = <-m.graceExpired:

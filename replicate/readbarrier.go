@@ -139,11 +139,19 @@ func (b *readBarriers) takeComplete() []readBarrier {
 // voter: finish checks the term again, and terms never decrease.
 func (b *readBarriers) countAcks(c raft.Configuration, w *readBarrier) (n int) {
 	for _, s := range c.Servers {
-		if s.Suffrage == raft.Voter && (s.ID == b.id || b.term == w.term && b.ackedStamp[s.ID] >= w.stamp) {
+		if s.Suffrage != raft.Voter {
+			continue
+		}
+		if s.ID == b.id || b.hasAcked(s.ID, w) {
 			n++
 		}
 	}
 	return n
+}
+
+// hasAcked reports whether another node has acknowledged a request of w's term that was sent after w started.
+func (b *readBarriers) hasAcked(id raft.ServerID, w *readBarrier) bool {
+	return b.term == w.term && b.ackedStamp[id] >= w.stamp
 }
 
 // take removes and returns the pending barriers for which the predicate is true.
@@ -194,13 +202,16 @@ func (b *readBarriers) endTerm(term uint64) {
 func (b *readBarriers) checkStalled() {
 	term, leading := b.leadership()
 	hung := b.writeHung()
+
 	b.mu.Lock()
 	failed := b.take(func(w *readBarrier) bool { return hung || !leading || w.term != term })
 	complete := b.takeComplete()
-	if b.checkScheduled = len(b.waiting) > 0; b.checkScheduled {
+	b.checkScheduled = len(b.waiting) > 0
+	if b.checkScheduled {
 		time.AfterFunc(barrierCheckInterval, b.checkStalled)
 	}
 	b.mu.Unlock()
+
 	for _, w := range failed {
 		w.done(ErrNotLeader)
 	}

@@ -63,34 +63,46 @@ type replica struct {
 // and leadership changes.
 func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, error) {
 	r := &replica{
-		log: n.log, store: n.store, id: n.id, electionTimeout: n.config.RaftTimeout, sendEvent: n.send, entries: n.entries,
-		inFlight:      make(chan pendingEntry, EntriesInFlight),
-		inFlightSlots: make(chan struct{}, EntriesInFlight),
-		proposeLock:   make(chan struct{}, 1),
-		resignSignal:  make(chan struct{}, 1),
-		stop:          make(chan struct{}),
+		log:             n.log,
+		store:           n.store,
+		id:              n.id,
+		electionTimeout: n.config.RaftTimeout,
+		sendEvent:       n.send,
+		entries:         n.entries,
+		inFlight:        make(chan pendingEntry, EntriesInFlight),
+		inFlightSlots:   make(chan struct{}, EntriesInFlight),
+		proposeLock:     make(chan struct{}, 1),
+		resignSignal:    make(chan struct{}, 1),
+		stop:            make(chan struct{}),
 	}
 	r.fsm = &fsm{store: n.store, sendEvent: n.send, fatal: func(err error) { go n.fatal(err) }}
 	if m != nil {
-		r.fsm.onConfiguration, r.onLeadership, r.membership = m.onConfiguration, m.onLeadership, m
+		r.fsm.onConfiguration = m.onConfiguration
+		r.onLeadership = m.onLeadership
+		r.membership = m
 	}
 	r.fsm.loadPosition()
 	r.fsm.notifyConfiguration()
 	if !n.send(Event{Kind: Reset}) {
 		return nil, errClosing
 	}
+
 	if m != nil && m.config.hooks.wrapTransport != nil {
 		inner = m.config.hooks.wrapTransport(inner)
 	}
 	r.transport = newTransport(inner)
-	r.transport.loading, r.transport.tracer = n.loading, n.config.Tracer
-	r.transport.insync.logger, r.transport.insync.leaderTimeout = n.log, raftConfig(n.config, n.id).LeaderLeaseTimeout
+	r.transport.loading = n.loading
+	r.transport.tracer = n.config.Tracer
+	r.transport.insync.logger = n.log
+	r.transport.insync.leaderTimeout = raftConfig(n.config, n.id).LeaderLeaseTimeout
 	if n.config.Acks == AcksAll {
 		r.fsm.isStored = r.transport.insync.allStored
 	}
+
 	var logStore raft.LogStore = n.store.RaftLog()
 	if m != nil {
-		r.transport.leaving, r.transferWait = m.isLeaving, m.config.hooks.transferWait
+		r.transport.leaving = m.isLeaving
+		r.transferWait = m.config.hooks.transferWait
 		if m.config.hooks.wrapLogStore != nil {
 			logStore = m.config.hooks.wrapLogStore(logStore)
 		}

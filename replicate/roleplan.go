@@ -26,8 +26,8 @@ type roleNode struct {
 	id         string
 	serfName   string // serf name of the node's current process
 	role       nodeRole
-	state      gossip.State // 0 if unknown to gossip
-	stateSince time.Time    // when state last changed, as seen by this leader
+	state      gossip.State
+	stateSince time.Time // when state last changed, as seen by this leader
 
 	inContact    bool          // it responded to raft within contactTimeout
 	contactSince time.Time     // when inContact last changed
@@ -392,7 +392,7 @@ func (v *roleView) planLostStandby() roleChange {
 			newcomer := slices.MinFunc(forwarders, v.compareAsStandby)
 			return roleChange{kind: removeServer, id: n.id, why: "standby is unreachable", newcomer: newcomer}
 		case v.live(n):
-		case n.state == 0 && v.age(n.stateSince) >= v.timing.absentTimeout:
+		case n.state == gossip.Unknown && v.age(n.stateSince) >= v.timing.absentTimeout:
 			return roleChange{kind: removeServer, id: n.id, why: "standby is unknown to gossip"}
 		case n.state == gossip.Failed && v.age(n.stateSince) >= v.timing.deadTimeout:
 			return roleChange{kind: removeServer, id: n.id, why: "standby is down"}
@@ -443,17 +443,24 @@ func (v *roleView) planDeadVoter() roleChange {
 	if len(dead) == 0 {
 		return roleChange{}
 	}
+
 	first := slices.MinFunc(dead, func(a, b *roleNode) int {
 		return cmp.Or(cmp.Compare(v.deadFor(b), v.deadFor(a)), cmp.Compare(a.id, b.id))
 	})
-	age, remaining := v.deadFor(first), len(v.filter(voter, nil))-1
-	odd := remaining%2 == 1
-	if age >= v.timing.deadTimeout &&
-		(odd && remaining >= v.minVoters() || len(v.candidates(v.timing.minReadyToReplace)) > 0) {
-		return roleChange{kind: demote, id: first.id, why: "replacing a failed voter"}
+	deadFor := v.deadFor(first)
+	remaining := len(v.filter(voter, nil)) - 1
+	leavesEnough := remaining >= v.minVoters()
+
+	if deadFor >= v.timing.deadTimeout {
+		needsNoReplacement := leavesEnough && remaining%2 == 1
+		hasReplacement := len(v.candidates(v.timing.minReadyToReplace)) > 0
+		if needsNoReplacement || hasReplacement {
+			return roleChange{kind: demote, id: first.id, why: "replacing a failed voter"}
+		}
 	}
-	if age >= v.timing.deadUnreplacedTimeout && remaining >= v.minVoters() &&
-		(remaining >= v.targetVoters() || len(dead) > 1) {
+
+	mayShrink := leavesEnough && (remaining >= v.targetVoters() || len(dead) > 1)
+	if deadFor >= v.timing.deadUnreplacedTimeout && mayShrink {
 		return roleChange{kind: demote, id: first.id, why: "voter is down"}
 	}
 	return roleChange{}
@@ -468,16 +475,21 @@ func (v *roleView) planGrowth() roleChange {
 	if voters >= v.targetVoters() || len(v.filter(voter, v.crashed)) > 0 {
 		return roleChange{}
 	}
-	stable, steady, needed := time.Duration(0), time.Duration(0), 1
-	if voters%2 == 1 { // grow to the next odd number or not at all
-		steady, needed = v.timing.minSteady, 2
+
+	var minReady, minSteady time.Duration
+	needed := 1
+	if voters%2 == 1 {
+		// Grow to the next odd number or not at all: an even number of voters survives no additional failure.
+		needed = 2
+		minSteady = v.timing.minSteady
 		if voters >= 3 {
-			stable = v.timing.minReady
+			minReady = v.timing.minReady
 		}
 	}
-	ready := slices.DeleteFunc(v.candidates(stable), func(n *roleNode) bool {
-		// eventually accept a slow voter, which is better than none
-		return n.steadyFor < steady && v.age(n.readySince) < v.timing.deadUnreplacedTimeout
+
+	ready := slices.DeleteFunc(v.candidates(minReady), func(n *roleNode) bool {
+		// A slow standby is accepted eventually, because a slow voter is better than none.
+		return n.steadyFor < minSteady && v.age(n.readySince) < v.timing.deadUnreplacedTimeout
 	})
 	if len(ready) >= needed {
 		return roleChange{kind: promote, id: ready[0].id, why: "too few voters"}

@@ -266,29 +266,46 @@ func (r *roleManager) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p
 	if suffrage == raft.Voter {
 		n.role = voter
 	}
-	s, ok := r.contacts[n.id]
-	if contact := !p.lastContact.IsZero() && now.Sub(p.lastContact) <= contactTimeout; !ok || contact != s.inContact {
-		s.inContact, s.since, s.warned = contact, now, false
+
+	history, known := r.contacts[n.id]
+	inContact := !p.lastContact.IsZero() && now.Sub(p.lastContact) <= contactTimeout
+	if !known || inContact != history.inContact {
+		history.inContact = inContact
+		history.since = now
+		history.warned = false
 	}
-	expected := r.leaving || n.id == r.node || n.state == gossip.Leaving || n.state == gossip.Left
-	if !s.inContact && !expected && !s.warned && now.Sub(s.since) >= warnAfter {
-		s.warned = true
-		r.log.Warn("replica does not respond", "node", n.id, "hint", "if it is running, check that its peer port is reachable")
+
+	isSilent := !inContact && now.Sub(history.since) >= warnAfter
+	silenceIsExpected := r.leaving || n.id == r.node || n.state == gossip.Leaving || n.state == gossip.Left
+	if isSilent && !silenceIsExpected && !history.warned {
+		history.warned = true
+		r.log.Warn("replica does not respond", "node", n.id,
+			"hint", "if it is running, check that its peer port is reachable")
 	}
-	if n.state != 0 {
-		s.absentSince = time.Time{}
-	} else if s.absentSince.IsZero() {
-		s.absentSince = now
+
+	if n.state != gossip.Unknown {
+		history.absentSince = time.Time{}
+	} else if history.absentSince.IsZero() {
+		history.absentSince = now
 	}
+
 	running := n.state == gossip.Alive || n.state == gossip.Leaving
 	caughtUp := p.match > 0 && p.match+maxTrailingLogs >= r.raft.LastIndex()
-	if ready := running && s.inContact && caughtUp; ready != s.ready {
-		s.ready, s.readySince = ready, now
+	ready := running && inContact && caughtUp
+	if ready != history.ready {
+		history.ready = ready
+		history.readySince = now
 	}
-	r.contacts[n.id], n.ready, n.readySince = s, s.ready, s.readySince
-	n.inContact, n.contactSince, n.match, n.steadyFor = s.inContact, s.since, p.match, p.steadyFor
-	if n.state == 0 {
-		n.stateSince = s.absentSince
+	r.contacts[n.id] = history
+
+	n.ready = history.ready
+	n.readySince = history.readySince
+	n.inContact = history.inContact
+	n.contactSince = history.since
+	n.match = p.match
+	n.steadyFor = p.steadyFor
+	if n.state == gossip.Unknown {
+		n.stateSince = history.absentSince
 	}
 	if n.stateSince.Before(r.started) {
 		n.stateSince = r.started // a new leader restarts all timers

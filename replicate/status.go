@@ -167,9 +167,14 @@ func (s *statusService) setCluster(id uuid.UUID) {
 	if id == s.clusterID || id == uuid.Nil {
 		return
 	}
+
 	close(s.activeChanged)
 	close(s.pushedConfig.changed)
-	s.clusterID, s.activeTerm, s.activeNode, s.activeChanged = id, 0, "", make(chan struct{})
+
+	s.clusterID = id
+	s.activeTerm = 0
+	s.activeNode = ""
+	s.activeChanged = make(chan struct{})
 	s.pushedConfig = pushedConfiguration{changed: make(chan struct{})}
 }
 
@@ -191,8 +196,11 @@ func (s *statusService) mayFollow(from string, m message) bool {
 
 // activeConnected reports whether the active sidecar is this one or has a connected stream.
 func (s *statusService) activeConnected() bool {
+	if s.activeNode == s.self {
+		return true
+	}
 	stream := s.voters[s.activeNode]
-	return s.activeNode == s.self || stream != nil && stream.connected
+	return stream != nil && stream.connected
 }
 
 // updateActive applies a node's report about itself. Reports arrive in order, so msgNotActive from the active node
@@ -238,7 +246,9 @@ func (s *statusService) configuration() (term, index uint64, members []string, c
 // updateConfiguration stores a configuration if it is newer. Terms are compared first, because a later term may reuse
 // an index.
 func (s *statusService) updateConfiguration(term, index uint64, members []string) {
-	if old := &s.pushedConfig; term > old.term || term == old.term && index > old.index {
+	old := &s.pushedConfig
+	laterInSameTerm := term == old.term && index > old.index
+	if term > old.term || laterInSameTerm {
 		close(old.changed)
 		s.pushedConfig = pushedConfiguration{
 			term: term, index: index, members: slices.Clone(members), changed: make(chan struct{}),

@@ -87,8 +87,8 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 	return err
 }
 
-// forceNewTerm transfers leadership to the most up-to-date voter that is not loading or, failing that, campaigns to force a
-// new term. With a full disk it only forces the new term: transferOnFullDisk finds out whether another voter has space.
+// forceNewTerm transfers leadership to the most up-to-date voter that is not loading or, failing that, campaigns. With
+// a full disk it only campaigns: transferOnFullDisk finds out whether another voter has space.
 func (r *replica) forceNewTerm(term uint64) {
 	if !r.store.Full() {
 		for _, transferee := range r.transport.transferees() {
@@ -109,9 +109,13 @@ func (r *replica) forceNewTerm(term uint64) {
 // so in the background, because a transfer may block.
 func (r *replica) transferIfUnfit(term uint64) {
 	full := r.store.Full()
-	if !full && !r.membership.isCutOff() || !r.fitnessCheckRunning.CompareAndSwap(false, true) {
+	if !full && !r.membership.isCutOff() {
 		return
 	}
+	if !r.fitnessCheckRunning.CompareAndSwap(false, true) {
+		return
+	}
+
 	go func() {
 		defer r.fitnessCheckRunning.Store(false)
 		if full {

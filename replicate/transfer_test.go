@@ -286,8 +286,8 @@ func TestFailedLeadershipTransferOnlyDelaysCommits(t *testing.T) {
 	t.Logf("slowest commit while the active one leaves, and none of its %d offers of the lead is answered: %v (goal 700ms)", lost.Load(), slowest)
 }
 
-// transferUntil repeats a transfer until its result satisfies wanted. It returns the terms before and after, and the longest
-// commit latency during it.
+// transferUntil repeats a transfer until its result satisfies wanted. It returns the terms before and after, and the
+// longest commit latency during it.
 func (ks *coordinatorCluster) transferUntil(wanted func(error) bool) (before, after uint64, slowest time.Duration) {
 	ks.Helper()
 	for range 20 {

@@ -146,7 +146,12 @@ func (t *transport) lastIndex() uint64 {
 }
 
 // writeHung reports whether this node must stop leading because its log write is stuck or it is shutting down.
-func (t *transport) writeHung() bool { return t.stopping.Load() || t.log != nil && t.log.hung() }
+func (t *transport) writeHung() bool {
+	if t.stopping.Load() {
+		return true
+	}
+	return t.log != nil && t.log.hung()
+}
 
 func (t *transport) peer(id raft.ServerID) *peerState {
 	if p, ok := t.peers.Load(id); ok {

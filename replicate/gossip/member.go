@@ -33,9 +33,11 @@ const (
 // State is a member's status in gossip.
 type State uint8
 
-// States of a member. Leaving means that it is still running, but has announced its exit.
+// States of a member. Leaving means that it is still running, but has announced its exit. Unknown describes a node that
+// is not in the member list.
 const (
-	Alive State = iota + 1
+	Unknown State = iota
+	Alive
 	Leaving
 	Left
 	Failed

@@ -97,6 +97,7 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 	if err := validateKeys(keys); err != nil {
 		return nil, err
 	}
+
 	logger := log.New(&logWriter{pool: g}, "", 0)
 	m := memberlist.DefaultLANConfig()
 	m.Logger, m.LogOutput = logger, nil
@@ -112,6 +113,7 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 		}
 		m.Keyring = ring
 	}
+
 	m.TCPTimeout = streamTimeout
 	m.ProbeInterval = g.timing.Probe
 	m.ProbeTimeout = g.timing.Probe / 2
@@ -130,7 +132,8 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 	if g.transport, err = openTransport(bind, port, logger); err != nil {
 		return nil, fmt.Errorf("bind gossip port %s: %w", g.config.Bind, err)
 	}
-	m.Transport, m.BindAddr = g.transport, bind
+	m.Transport = g.transport
+	m.BindAddr = bind
 	m.BindPort = g.transport.GetAutoBindPort()
 	m.AdvertisePort = m.BindPort
 	if err := g.advertise(m, bind); err != nil {
@@ -138,7 +141,9 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 	}
 
 	s := serf.DefaultConfig()
-	s.NodeName, s.Tags, s.MemberlistConfig = g.serfName, g.sentTags, m
+	s.NodeName = g.serfName
+	s.Tags = g.sentTags
+	s.MemberlistConfig = m
 	s.EventCh = g.events
 	s.Merge = mergeDelegate{g}
 	s.Logger, s.LogOutput = logger, nil
@@ -286,8 +291,8 @@ func (g *Pool) updateView() {
 }
 
 func sameMember(a, b Member) bool {
-	return a.Name == b.Name && a.State == b.State && a.GossipAddr == b.GossipAddr &&
-		a.PeerAddr == b.PeerAddr && maps.Equal(a.Tags, b.Tags)
+	sameAddresses := a.GossipAddr == b.GossipAddr && a.PeerAddr == b.PeerAddr
+	return a.Name == b.Name && a.State == b.State && sameAddresses && maps.Equal(a.Tags, b.Tags)
 }
 
 // checkDuplicate logs an error if m is a newer process that uses our node ID.

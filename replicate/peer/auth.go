@@ -205,14 +205,17 @@ func (s *session) sendHello(hello []byte) ([]byte, error) {
 
 // sendNonce is the dialer's side of the nonce exchange. It starts TLS if the listener accepts the offer.
 func (s *session) sendNonce() error {
-	ours, theirs := newNonce(s.offersTLS), make([]byte, nonceSize)
+	ours := newNonce(s.offersTLS)
+	theirs := make([]byte, nonceSize)
 	if _, err := s.conn.Write(append([]byte(tokenMagic), ours...)); err != nil {
 		return err
 	}
 	if _, err := io.ReadFull(s.conn, theirs); err != nil {
 		return err
 	}
-	if s.nonces = slices.Concat(ours, theirs); s.offersTLS && hasMarker(theirs) {
+
+	s.nonces = slices.Concat(ours, theirs)
+	if s.offersTLS && hasMarker(theirs) {
 		return s.encrypt(tls.Client)
 	}
 	return nil
@@ -228,7 +231,9 @@ func (s *session) receiveNonce() error {
 	if _, err := s.conn.Write(ours); err != nil {
 		return err
 	}
-	if s.nonces = slices.Concat(theirs, ours); hasMarker(ours) {
+
+	s.nonces = slices.Concat(theirs, ours)
+	if hasMarker(ours) {
 		return s.encrypt(tls.Server)
 	}
 	return nil

@@ -97,11 +97,13 @@ func (p *Port) countLink(node string, conn net.Conn) net.Conn {
 				"hint", "it runs an earlier version; 'offset-sidecar members' lists all such peers")
 		})
 	}
+
 	key := link{node, encrypted}
 	add := func(n int) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.links[key] += n; p.links[key] == 0 {
+		p.links[key] += n
+		if p.links[key] == 0 {
 			delete(p.links, key)
 		}
 	}

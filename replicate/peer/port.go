@@ -484,8 +484,8 @@ func (p *Port) connect(ctx context.Context, addr string, to uuid.UUID, kind Kind
 // reportDialError logs a failed handshake with a peer, unless the failure is routine.
 func (p *Port) reportDialError(addr string, err error) {
 	var refused *rejectedError
-	if isDisconnectOrTimeout(err) || errors.Is(err, errOtherNode) ||
-		errors.As(err, &refused) && refused.code == codeNoHandler {
+	hasNoHandler := errors.As(err, &refused) && refused.code == codeNoHandler
+	if isDisconnectOrTimeout(err) || errors.Is(err, errOtherNode) || hasNoHandler {
 		return
 	}
 	p.warn("dial "+addr, "cannot connect to peer", "addr", addr, "err", err)
@@ -556,9 +556,11 @@ var expiredDeadline = time.Unix(1, 0)
 
 // isDisconnectOrTimeout reports whether err means that the connection was closed or timed out.
 func isDisconnectOrTimeout(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, os.ErrDeadlineExceeded) ||
-		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed) ||
-		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+	closedByPeer := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	closedLocally := errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled)
+	timedOut := errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
+	return closedByPeer || closedLocally || timedOut
 }
 
 func isLoopback(addr net.Addr) bool {
