@@ -106,71 +106,99 @@ func (m *Member) Name() string { return cmp.Or(m.Pod, ShortID(m.ID)) }
 // NoActiveSidecar describes a cluster without an active sidecar, in the summary and in the readiness checks.
 const NoActiveSidecar = "no active sidecar: group requests wait, produce and fetch still work"
 
+// census is what Summarize needs to know about the members that have not left.
+type census struct {
+	aliveByRole map[string]int
+	eligible    int      // live sidecars that can become voters
+	voters      int      // including the dead ones
+	dead        []string // names of the voters that are down
+	behind      []string // names of the live voters that are not in sync
+	tracked     bool     // whether it is known which replicas are in sync
+	active      string   // describes the active sidecar; "" if there is none
+
+	localUpstream  string // this sidecar's upstream cluster id
+	activeUpstream string // the active sidecar's
+}
+
+func takeCensus(members []Member) census {
+	c := census{aliveByRole: map[string]int{}}
+	for _, m := range members {
+		if !m.hasLeft() {
+			c.add(m)
+		}
+	}
+	return c
+}
+
+func (c *census) add(m Member) {
+	if m.alive() {
+		c.aliveByRole[m.Role]++
+		if m.RequestedRole != replicate.RoleClient {
+			c.eligible++
+		}
+	}
+
+	if m.Role == replicate.RoleVoter {
+		c.voters++
+		switch {
+		case !m.alive():
+			c.dead = append(c.dead, m.Name())
+		case m.InSync != nil && !*m.InSync:
+			c.behind = append(c.behind, m.Name())
+		}
+	}
+	if m.InSync != nil {
+		c.tracked = true
+	}
+
+	if m.Self {
+		c.localUpstream = m.Upstream
+	}
+	if m.Active {
+		c.activeUpstream = m.Upstream
+		c.active = m.Name()
+		if m.Self {
+			c.active = "this sidecar, " + c.active
+		}
+	}
+}
+
 // Summarize describes the cluster's health in one sentence. waiting is the reason why the sidecar has not joined a
 // cluster yet, if any.
 func Summarize(members []Member, waiting string, autoRecover bool) string {
 	if waiting != "" {
 		return "not in a cluster yet: " + waiting
 	}
-	count, dead, behind := map[string]int{}, []string{}, []string{}
-	eligible, voters, active, tracked := 0, 0, "", false // eligible counts live sidecars that can become voters
-	localUpstream, activeUpstream := "", ""              // cluster ids
-	for _, m := range members {
-		if m.hasLeft() {
-			continue
-		}
-		if m.alive() {
-			count[m.Role]++
-			if m.RequestedRole != replicate.RoleClient {
-				eligible++
-			}
-		}
-		if m.Role == replicate.RoleVoter {
-			voters++
-		}
-		switch {
-		case m.Role == replicate.RoleVoter && !m.alive():
-			dead = append(dead, m.Name())
-		case m.Role == replicate.RoleVoter && m.InSync != nil && !*m.InSync:
-			behind = append(behind, m.Name())
-		}
-		tracked = tracked || m.InSync != nil
-		if m.Self {
-			localUpstream = m.Upstream
-		}
-		if m.Active {
-			activeUpstream = m.Upstream
-			active = m.Name()
-			if m.Self {
-				active = "this sidecar, " + active
-			}
-		}
-	}
-	parts := []string{phrase.Quantity(voters, "voter")}
+
+	c := takeCensus(members)
+	parts := []string{phrase.Quantity(c.voters, "voter")}
 	switch {
-	case len(dead) > 0:
-		parts = append(parts, fmt.Sprintf("%d down (%s)", len(dead), strings.Join(dead, ", ")))
-	case len(behind) > 0:
-		parts = append(parts, "not in sync: "+strings.Join(behind, ", "))
-	case tracked:
+	case len(c.dead) > 0:
+		parts = append(parts, fmt.Sprintf("%d down (%s)", len(c.dead), strings.Join(c.dead, ", ")))
+	case len(c.behind) > 0:
+		parts = append(parts, "not in sync: "+strings.Join(c.behind, ", "))
+	case c.tracked:
 		parts = append(parts, "in sync")
 	}
+
 	for _, role := range []string{replicate.RoleStandby, replicate.RoleForwarder} {
-		if n := count[role]; n > 0 {
+		if n := c.aliveByRole[role]; n > 0 {
 			parts = append(parts, phrase.Quantity(n, role))
 		}
 	}
+
+	upstreamsAreKnown := c.localUpstream != "" && c.activeUpstream != ""
 	switch {
-	case active == "":
+	case c.active == "":
 		parts = append(parts, NoActiveSidecar)
-	case localUpstream != "" && activeUpstream != "" && localUpstream != activeUpstream:
-		parts = append(parts, "active is "+active+", which uses a different upstream cluster: "+
+	case upstreamsAreKnown && c.localUpstream != c.activeUpstream:
+		parts = append(parts, "active is "+c.active+", which uses a different upstream cluster: "+
 			"group requests wait on this sidecar; check --upstream, --cluster and --join")
 	default:
-		parts = append(parts, "active is "+active)
+		parts = append(parts, "active is "+c.active)
 	}
-	return strings.Join(parts, ", ") + failoverNote(eligible, voters, len(dead), active != "", autoRecover) +
-		ClientACLsNote(members)
+
+	return strings.Join(parts, ", ") + c.failoverNote(autoRecover) + ClientACLsNote(members)
 }
 
 // ClientACLsNote returns a warning to append to the summary if only some running sidecars check ACLs, or "". The
@@ -189,19 +217,23 @@ func ClientACLsNote(members []Member) string {
 }
 
 // failoverNote returns a warning about the cluster's fault tolerance to append to the summary, or "".
-func failoverNote(eligible, voters, dead int, active, autoRecover bool) string {
-	switch lost := "; quorum lost: "; {
-	case 2*dead >= voters && dead > 0 && autoRecover:
+func (c *census) failoverNote(autoRecover bool) string {
+	dead := len(c.dead)
+	quorumIsLost := dead > 0 && 2*dead >= c.voters
+	quorumIsAtRisk := dead > 0 && 2*(dead+1) >= c.voters
+
+	switch {
+	case quorumIsLost && autoRecover:
 		return "; quorum lost, and --auto-recover is on" // the caller adds what it waits for
-	case 2*dead >= voters && dead > 0:
-		return lost + "restart a voter with its data, or see 'offset-sidecar recover'"
-	case dead > 0 && !active: // an election is in progress
+	case quorumIsLost:
+		return "; quorum lost: restart a voter with its data, or see 'offset-sidecar recover'"
+	case dead > 0 && c.active == "": // an election is in progress
 		return ""
-	case 2*(dead+1) >= voters && dead > 0:
+	case quorumIsAtRisk:
 		return "; losing one more voter would block group requests"
-	case eligible == 2:
+	case c.eligible == 2:
 		return "; two sidecars have no failover: add a third"
-	case eligible <= 1:
+	case c.eligible <= 1:
 		return "; a single sidecar has no failover"
 	}
 	return ""
@@ -217,26 +249,9 @@ func WriteMembers(w io.Writer, s *Members) error {
 		header = strings.Replace(header, "\t", "\tPOD\t", 1)
 	}
 	fmt.Fprintln(t, header)
-	untracked := true
+
 	for _, m := range s.Members {
-		id, active := ShortID(m.ID), ""
-		if m.Self {
-			id += " *"
-		}
-		if m.Active {
-			active = "yes"
-		}
-		lag, inSync, contact := "-", "-", "-"
-		if m.Lag != nil {
-			untracked = false
-			lag, inSync = fmt.Sprint(*m.Lag), map[bool]string{true: "yes", false: "no"}[*m.InSync]
-		}
-		if m.LastContactMS != nil {
-			contact = (time.Duration(*m.LastContactMS) * time.Millisecond).String()
-		}
-		row := []string{
-			id, m.Role, active, m.State, lag, inSync, contact, m.Zone, m.Machine, m.Version, m.Peer, m.Gossip,
-		}
+		row := memberRow(m)
 		if hasPods {
 			row = slices.Insert(row, 1, m.Pod)
 		}
@@ -248,14 +263,40 @@ func WriteMembers(w io.Writer, s *Members) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(w, "\n* the sidecar that was queried")
 	if names := unencrypted(s.Members); len(names) > 0 {
 		phrase.Fprintf(w, "Unencrypted peer connections: %s\n", strings.Join(names, ", "))
 	}
-	if untracked && len(s.Members) > 1 {
+	tracked := slices.ContainsFunc(s.Members, func(m Member) bool { return m.Lag != nil })
+	if !tracked && len(s.Members) > 1 {
 		fmt.Fprintln(w, "LAG, IN SYNC and LAST CONTACT are unknown because the active sidecar did not respond")
 	}
 	return nil
+}
+
+// memberRow returns a member's cells in the table of WriteMembers, without its pod. Unknown values are empty.
+func memberRow(m Member) []string {
+	id := ShortID(m.ID)
+	if m.Self {
+		id += " *"
+	}
+
+	var active, lag, inSync, contact string
+	if m.Active {
+		active = "yes"
+	}
+	if m.Lag != nil {
+		lag = fmt.Sprint(*m.Lag)
+		inSync = "no"
+		if *m.InSync {
+			inSync = "yes"
+		}
+	}
+	if m.LastContactMS != nil {
+		contact = (time.Duration(*m.LastContactMS) * time.Millisecond).String()
+	}
+	return []string{id, m.Role, active, m.State, lag, inSync, contact, m.Zone, m.Machine, m.Version, m.Peer, m.Gossip}
 }
 
 // unencrypted returns the names of the running sidecars whose peer connections are not encrypted.
