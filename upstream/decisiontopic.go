@@ -30,16 +30,20 @@ func CheckDecisionTopic(ctx context.Context, kafka *kgo.Client, topic string) er
 	if err := createDecisionTopic(ctx, admin, admin.ValidateCreateTopics, topic); err != nil {
 		return err
 	}
+
 	req := kmsg.NewPtrMetadataRequest()
-	req.Topics, req.IncludeTopicAuthorizedOperations = []kmsg.MetadataRequestTopic{{Topic: &topic}}, true
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	req.IncludeTopicAuthorizedOperations = true
 	resp, err := req.RequestWith(ctx, kafka)
 	if err != nil {
 		return err
 	}
+
 	const readWrite = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationWrite
-	for _, t := range resp.Topics { // Kafka also lists the operations on a topic that does not exist
-		if t.ErrorCode == kerr.TopicAuthorizationFailed.Code ||
-			t.AuthorizedOperations > 0 && t.AuthorizedOperations&readWrite != readWrite {
+	for _, t := range resp.Topics {
+		// Kafka also lists the operations on a topic that does not exist.
+		lacksReadWrite := t.AuthorizedOperations > 0 && t.AuthorizedOperations&readWrite != readWrite
+		if t.ErrorCode == kerr.TopicAuthorizationFailed.Code || lacksReadWrite {
 			return fmt.Errorf("%w; grant Read and Write on the topic", kerr.TopicAuthorizationFailed)
 		}
 		if len(t.Partitions) > 1 {

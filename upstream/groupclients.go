@@ -54,10 +54,13 @@ func (g *groupClients) get() *kgo.Client {
 func (g *groupClients) rotate() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	old := g.client.Load()
-	if g.closed || old != nil && g.coordinatorLookups.Load() < maxCoordinatorLookups {
+	isStillUsable := old != nil && g.coordinatorLookups.Load() < maxCoordinatorLookups
+	if g.closed || isStillUsable {
 		return nil
 	}
+
 	client, err := kgo.NewClient(g.opts...)
 	if err != nil {
 		return err
@@ -65,6 +68,7 @@ func (g *groupClients) rotate() error {
 	_ = client.UpdateSeedBrokers(g.seeds...) // does nothing until setSeeds has been called
 	g.client.Store(client)
 	g.coordinatorLookups.Store(0)
+
 	if old != nil {
 		g.retired = append(g.retired, old)
 		time.AfterFunc(retireTimeout, func() { g.closeRetired(old) })

@@ -116,7 +116,8 @@ func (c *Client) sendPooled(ctx context.Context, req kmsg.Request) (kmsg.Respons
 	for retries := len(c.Brokers().Brokers) + len(c.seeds); ; retries-- {
 		response, err := c.groupClients.get().Request(ctx, req)
 		_, newConnection := errors.AsType[*kgo.ErrFirstReadEOF](err)
-		if !isClosedByPeer(err) || newConnection || retries == 0 || time.Now().After(until) || ctx.Err() != nil {
+		pooledWasClosed := isClosedByPeer(err) && !newConnection
+		if !pooledWasClosed || retries == 0 || time.Now().After(until) || ctx.Err() != nil {
 			return response, err
 		}
 	}

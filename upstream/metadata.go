@@ -335,6 +335,7 @@ func (a *refreshQueue) add(names []string, ids [][16]byte) {
 func (a *refreshQueue) take() (names []string, ids [][16]byte, waiters []*refreshWaiter) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	for name := range a.names {
 		names = append(names, name)
 	}
@@ -342,7 +343,10 @@ func (a *refreshQueue) take() (names []string, ids [][16]byte, waiters []*refres
 		ids = append(ids, id)
 	}
 	waiters = a.waiters
-	a.names, a.ids, a.waiters = nil, nil, nil
+
+	a.names = nil
+	a.ids = nil
+	a.waiters = nil
 	return names, ids, waiters
 }
 

@@ -15,8 +15,11 @@ func (c *Client) fetchByName(ctx context.Context, all *kmsg.OffsetFetchRequest) 
 	if err != nil {
 		return nil, err
 	}
+
 	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Group, req.RequireStable, req.Topics = all.Group, all.RequireStable, []kmsg.OffsetFetchRequestTopic{}
+	req.Group = all.Group
+	req.RequireStable = all.RequireStable
+	req.Topics = []kmsg.OffsetFetchRequestTopic{}
 	for _, t := range cluster.Topics {
 		if t.Topic == nil {
 			continue
@@ -31,13 +34,16 @@ func (c *Client) fetchByName(ctx context.Context, all *kmsg.OffsetFetchRequest) 
 	if err != nil {
 		return nil, err
 	}
+
 	// A fetch of all topics omits partitions without an offset and topics that we are not authorized to see.
 	fetched := response.(*kmsg.OffsetFetchResponse)
 	for i := range fetched.Topics {
 		t := &fetched.Topics[i]
 		t.Partitions = slices.DeleteFunc(t.Partitions, func(p kmsg.OffsetFetchResponseTopicPartition) bool {
-			return p.ErrorCode == 0 && p.Offset < 0 ||
-				p.ErrorCode == kerr.UnknownTopicOrPartition.Code || p.ErrorCode == kerr.TopicAuthorizationFailed.Code
+			hasNoOffset := p.ErrorCode == 0 && p.Offset < 0
+			isUnknown := p.ErrorCode == kerr.UnknownTopicOrPartition.Code
+			isDenied := p.ErrorCode == kerr.TopicAuthorizationFailed.Code
+			return hasNoOffset || isUnknown || isDenied
 		})
 	}
 	fetched.Topics = slices.DeleteFunc(fetched.Topics, func(t kmsg.OffsetFetchResponseTopic) bool {

@@ -106,21 +106,12 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	if known && time.Now().Before(cached.until) {
 		return cached.addr, nil
 	}
-	req := kmsg.NewPtrFindCoordinatorRequest()
-	req.CoordinatorKey, req.CoordinatorKeys = group, []string{group}
-	response, err := c.groupClients.get().Request(ctx, req)
+
+	addr, err := c.findCoordinator(ctx, group)
 	if err != nil {
-		return "", c.classifyError(ctx, req, err)
+		return "", err
 	}
-	found := response.(*kmsg.FindCoordinatorResponse)
-	code, host, port := found.ErrorCode, found.Host, found.Port
-	if len(found.Coordinators) == 1 {
-		code, host, port = found.Coordinators[0].ErrorCode, found.Coordinators[0].Host, found.Coordinators[0].Port
-	}
-	if code != 0 {
-		return "", kerr.ErrorForCode(code)
-	}
-	addr := net.JoinHostPort(host, strconv.Itoa(int(port)))
+
 	c.relays.mu.Lock()
 	defer c.relays.mu.Unlock()
 	now := time.Now()
@@ -135,24 +126,53 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	if c.relays.coordinators == nil {
 		c.relays.coordinators = map[string]cachedCoordinator{}
 	}
-	c.relays.coordinators[group] = cachedCoordinator{addr, now.Add(coordinatorCacheTTL), cached.generation}
+	c.relays.coordinators[group] = cachedCoordinator{
+		addr:       addr,
+		until:      now.Add(coordinatorCacheTTL),
+		generation: cached.generation,
+	}
 	return addr, nil
+}
+
+// findCoordinator asks the upstream cluster for the address of a group's coordinator.
+func (c *Client) findCoordinator(ctx context.Context, group string) (string, error) {
+	req := kmsg.NewPtrFindCoordinatorRequest()
+	req.CoordinatorKey = group
+	req.CoordinatorKeys = []string{group}
+	response, err := c.groupClients.get().Request(ctx, req)
+	if err != nil {
+		return "", c.classifyError(ctx, req, err)
+	}
+
+	// From v4, the coordinator is in a list instead of at the top level (KIP-699).
+	resp := response.(*kmsg.FindCoordinatorResponse)
+	found := kmsg.FindCoordinatorResponseCoordinator{ErrorCode: resp.ErrorCode, Host: resp.Host, Port: resp.Port}
+	if len(resp.Coordinators) == 1 {
+		found = resp.Coordinators[0]
+	}
+	if found.ErrorCode != 0 {
+		return "", kerr.ErrorForCode(found.ErrorCode)
+	}
+	return net.JoinHostPort(found.Host, strconv.Itoa(int(found.Port))), nil
 }
 
 // noteOutcome renews or drops a group's cached coordinator after a request to addr. response is nil if there was none.
 func (r *relayPool) noteOutcome(group, addr string, req kmsg.Request, response kmsg.Response) {
 	gone := response == nil || coordinatorGone(response)
 	syncGroup, isSync := req.(*kmsg.SyncGroupRequest)
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	cached, known := r.coordinators[group] // it may have been evicted while the request waited
-	writes := api.TraitsOf(req).Commits || isSync && syncGroup.Generation != cached.generation
+	isFirstSync := isSync && syncGroup.Generation != cached.generation
+	writes := api.TraitsOf(req).Commits || isFirstSync
 	switch {
 	case known && cached.addr != addr: // it has changed since
 	case gone:
 		delete(r.coordinators, group)
 	case writes && api.HasError(response, 0):
-		cached.addr, cached.until = addr, time.Now().Add(coordinatorCacheTTL)
+		cached.addr = addr
+		cached.until = time.Now().Add(coordinatorCacheTTL)
 		if isSync {
 			cached.generation = syncGroup.Generation
 		}
@@ -306,9 +326,11 @@ func (c *Client) relayOnConn(
 func (r *relayConn) roundTrip(
 	ctx context.Context, clientID string, req kmsg.Request, sendBy time.Time,
 ) (kmsg.Response, error) {
-	if ctx.Err() != nil || !sendBy.IsZero() && !time.Now().Before(sendBy) {
+	tooLate := !sendBy.IsZero() && !time.Now().Before(sendBy)
+	if ctx.Err() != nil || tooLate {
 		return nil, errSendDeadline
 	}
+
 	stop := context.AfterFunc(ctx, func() { _ = r.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	response, err := wire.RoundTrip(r, clientID, req, maxResponseBytes)

@@ -113,23 +113,28 @@ func (q boundsQueries) each(ctx context.Context, timeout time.Duration, f func(c
 // dropUnchanged removes the topics for which a sample confirms the last bounds: each leader still has the same first
 // record in one partition, and the empty partitions are still empty.
 func (c *Client) dropUnchanged(ctx context.Context, lookups []topicLookup) []topicLookup {
-	samples, unchanged := boundsQueries{}, map[string]bool{}
+	samples := boundsQueries{}
+	unchanged := map[string]bool{}
 	for _, t := range lookups {
 		if age := t.next.Time - t.next.ConfirmedAt; age < 0 || age >= fullLookupInterval.Milliseconds() {
 			continue
 		}
-		sampled, complete := map[int32]bool{}, true
+
+		sampled := map[int32]bool{}
+		complete := true
 		for _, p := range t.Partitions {
 			if log := t.next.Log(p.Partition); log == nil {
 				complete = false
 			} else if log.First.Timestamp < 0 {
 				complete = samples.add(t, p) && complete
 			} else if !sampled[p.Leader] {
-				sampled[p.Leader], complete = true, samples.add(t, p) && complete
+				sampled[p.Leader] = true
+				complete = samples.add(t, p) && complete
 			}
 		}
 		unchanged[*t.Topic] = complete && len(sampled) > 0
 	}
+
 	var mu sync.Mutex
 	samples.each(ctx, sampleTimeout, func(ctx context.Context, leader int32, query boundsQuery) {
 		firsts, _ := c.listOffsets(ctx, leader, query, 0)
@@ -138,7 +143,8 @@ func (c *Client) dropUnchanged(ctx context.Context, lookups []topicLookup) []top
 		for tp, log := range query {
 			first, responded := firsts[tp]
 			stillEmpty := first.Offset < 0 && (*log).First.Timestamp < 0
-			if !responded || first != (*log).First && !stillEmpty {
+			changed := first != (*log).First && !stillEmpty
+			if !responded || changed {
 				unchanged[tp.topic] = false
 			}
 		}
@@ -156,11 +162,13 @@ func (c *Client) lookUpBounds(ctx context.Context, lookups []topicLookup) {
 		}
 	}
 	queries.each(ctx, boundsTimeout, c.fillBounds)
+
 	confirms := func(next, before *api.LogBounds) bool {
 		return before != nil && next != before && next.First == before.First
 	}
 	for _, t := range lookups {
-		if t.next.ConfirmedAt = 0; slices.EqualFunc(t.next.Logs, t.before, confirms) {
+		t.next.ConfirmedAt = 0
+		if slices.EqualFunc(t.next.Logs, t.before, confirms) {
 			t.next.ConfirmedAt = t.next.Time
 		}
 	}
@@ -193,7 +201,9 @@ func (c *Client) fillBounds(ctx context.Context, leader int32, query boundsQuery
 			*query[tp] = bounds
 			delete(query, tp)
 		}
-		if len(query) == 0 || !retryEnds && !retryFirsts || try == maxBoundsAttempts {
+
+		retriable := retryEnds || retryFirsts
+		if len(query) == 0 || !retriable || try == maxBoundsAttempts {
 			return
 		}
 		select {

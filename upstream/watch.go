@@ -58,23 +58,31 @@ type patternWatch struct {
 // refreshed. certain reports whether the upstream confirmed the result within maxTrustedMetadataAge. Watch never
 // blocks.
 func (c *Client) Watch(name string) (id [16]byte, partitions int32, certain bool) {
-	t, now := c.topics.get(name), time.Now()
+	t := c.topics.get(name)
+	now := time.Now()
 	w := &c.watches
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.sweep(now)
+
 	watch := w.topics[name]
 	if watch == nil {
-		if watch = new(topicWatch); len(w.topics) < maxTopics {
+		watch = new(topicWatch)
+		if len(w.topics) < maxTopics {
 			w.topics[name] = watch
 		} else {
 			watch.requestedAt = now
 		}
 	}
 	watch.lastUsed = now
-	updatedAt, every := watch.missingAt, missingTopicInterval
+
+	updatedAt := watch.missingAt
+	every := missingTopicInterval
 	if t != nil {
-		id, partitions, updatedAt, every = t.id, t.partitions, t.updatedAt, watchInterval
+		id = t.id
+		partitions = t.partitions
+		updatedAt = t.updatedAt
+		every = watchInterval
 	}
 	if now.Sub(updatedAt) >= every && now.Sub(watch.requestedAt) >= every {
 		watch.requestedAt = now
@@ -96,7 +104,10 @@ func (c *Client) Racks(name string) [][]string {
 // without one, as Kafka 2.8 does with an older inter.broker.protocol.version, or it has rejected every connection
 // because the sidecar has no login.
 func (c *Client) LacksTopicIDs() bool {
-	return c.topics.lacksIDs.Load() || len(c.Brokers().Brokers) == 0 && errors.Is(c.Err(), ErrLoginRequired)
+	if c.topics.lacksIDs.Load() {
+		return true
+	}
+	return len(c.Brokers().Brokers) == 0 && errors.Is(c.Err(), ErrLoginRequired)
 }
 
 // sweep removes the watches that have not been used for watchTTL. w.mu must be held.
@@ -105,7 +116,10 @@ func (w *watches) sweep(now time.Time) {
 		return
 	}
 	w.sweptAt = now
-	topics, patterns := map[string]*topicWatch{}, map[string]*patternWatch{} // rebuild, because Go maps do not shrink
+
+	// The maps are rebuilt, because Go maps do not shrink.
+	topics := map[string]*topicWatch{}
+	patterns := map[string]*patternWatch{}
 	for name, watch := range w.topics {
 		if now.Sub(watch.lastUsed) < watchTTL {
 			topics[name] = watch
@@ -116,7 +130,10 @@ func (w *watches) sweep(now time.Time) {
 			patterns[text] = p
 		}
 	}
-	if w.topics, w.patterns = topics, patterns; len(patterns) == 0 {
+
+	w.topics = topics
+	w.patterns = patterns
+	if len(patterns) == 0 {
 		w.allTopics, w.listedAt = nil, time.Time{}
 	}
 }
@@ -126,7 +143,9 @@ func (w *watches) recordExistence(name string, exists bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if watch := w.topics[name]; watch != nil {
-		if watch.missingAt = (time.Time{}); !exists {
+		if exists {
+			watch.missingAt = time.Time{}
+		} else {
 			watch.missingAt = time.Now()
 		}
 	}
@@ -163,6 +182,7 @@ func (c *Client) listTopics() {
 	req.Topics = nil
 	requested := time.Now()
 	resp, err := c.metadata(context.Background(), req) // has its own timeout, and fails when the client is closed
+
 	w := &c.watches
 	names := []string{offsetsTopic}
 	for i := 0; err == nil && i < len(resp.Topics); i++ {
@@ -171,12 +191,16 @@ func (c *Client) listTopics() {
 		}
 	}
 	slices.Sort(names)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.listing = false; err != nil {
+	w.listing = false
+	if err != nil {
 		return
 	}
-	if names = slices.Compact(names); !slices.Equal(names, w.allTopics) {
+
+	names = slices.Compact(names)
+	if !slices.Equal(names, w.allTopics) {
 		w.allTopics = names
 	}
 	w.listedAt = requested
@@ -193,31 +217,38 @@ func (c *Client) matchPattern(
 	text string, p *patternWatch, listed []string, at time.Time, resp *kmsg.MetadataResponse,
 ) {
 	if p.re == nil {
-		if p.re, _ = regexp.Compile(text); p.re != nil { // the coordinator has validated it
+		p.re, _ = regexp.Compile(text) // the coordinator has validated it
+		if p.re != nil {
 			p.re.Longest() // prefer a match of the whole name
 		}
 	}
+
 	var names []string
 	for _, name := range listed {
 		_, seen := slices.BinarySearch(p.candidates, name)
 		_, matches := slices.BinarySearch(p.matches, name)
 		if !seen && p.re != nil {
-			at := p.re.FindStringIndex(name)
-			matches = at != nil && at[0] == 0 && at[1] == len(name)
+			span := p.re.FindStringIndex(name)
+			matches = span != nil && span[0] == 0 && span[1] == len(name)
 		}
 		if matches {
 			names = append(names, name)
 		}
 	}
+
 	c.storeTopics(context.Background(), resp, at, func(t *kmsg.MetadataResponseTopic) (matches bool) {
 		if t.Topic != nil {
 			_, matches = slices.BinarySearch(names, *t.Topic)
 		}
 		return matches
 	})
+
 	c.watches.mu.Lock()
 	defer c.watches.mu.Unlock()
-	p.matching, p.candidates, p.matches, p.listedAt = false, listed, names, at
+	p.matching = false
+	p.candidates = listed
+	p.matches = names
+	p.listedAt = at
 }
 
 // racksOf returns the racks of each partition's replicas, or nil if no broker has a rack. Equal lists share memory.

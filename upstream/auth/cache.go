@@ -125,24 +125,39 @@ func (c *credentialCache[T]) get(
 
 func (c *credentialCache[T]) renew(broker string) {
 	value, expiry, err := c.fetch(broker)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	next := retryInterval
-	if c.err = nil; err != nil && !errors.As(err, &c.err) {
-		c.err = &CredentialsError{c.source, jwtPattern.ReplaceAllString(err.Error(), redacted), c.fix}
-		if time.Since(c.started) >= fetchTimeout {
-			c.err.Fix = noResponseFix
+	if err != nil {
+		c.err = c.explainFailure(err)
+	} else {
+		c.err = nil
+		c.value = value
+		c.validity = &validity{what: c.what, source: c.source, expiry: expiry}
+		next = reloadInterval
+		if !expiry.IsZero() {
+			next = max(time.Until(expiry)/2, retryInterval)
 		}
 	}
-	if err == nil {
-		c.value, c.validity = value, &validity{c.what, c.source, expiry}
-		if next = max(time.Until(expiry)/2, retryInterval); expiry.IsZero() {
-			next = reloadInterval
-		}
-	}
+
 	c.renewAt = time.Now().Add(next)
 	close(c.pending)
 	c.pending = nil
+}
+
+// explainFailure returns the error of a fetch with its source and fix, and without tokens. The caller holds mu.
+func (c *credentialCache[T]) explainFailure(err error) *CredentialsError {
+	if explained, ok := errors.AsType[*CredentialsError](err); ok {
+		return explained
+	}
+
+	fix := c.fix
+	if time.Since(c.started) >= fetchTimeout {
+		fix = noResponseFix
+	}
+	return &CredentialsError{Source: c.source, Problem: jwtPattern.ReplaceAllString(err.Error(), redacted), Fix: fix}
 }
 
 // check is a [credentials.check] that waits for the outcome of the request.

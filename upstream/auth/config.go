@@ -174,7 +174,8 @@ func (c *Config) HasCredentials() bool {
 		return false
 	}
 	creds := c.current()
-	return creds.mechanism != nil || creds.tls != nil && len(creds.tls.Certificates) > 0
+	hasCertificate := creds.tls != nil && len(creds.tls.Certificates) > 0
+	return creds.mechanism != nil || hasCertificate
 }
 
 // CheckCredentials obtains the token, ticket or AWS credentials for a login to the broker at addr, and describes them.

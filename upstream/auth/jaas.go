@@ -20,23 +20,28 @@ func parseJAAS(text string) (module string, options map[string]string, err error
 	options = map[string]string{}
 	for {
 		kind, name := s.next()
-		if kind == jaasEnd || kind == ';' && s.atEnd() {
+		isFinalSemicolon := kind == ';' && s.atEnd()
+		if kind == jaasEnd || isFinalSemicolon {
 			if len(before) > 0 {
 				module = before[max(0, len(before)-2)]
 			}
 			return module, options, nil
 		}
+
 		s.skipSpaceAndComments()
 		value, isOption := strings.CutPrefix(s.rest, "=")
-		if kind != jaasWord || !isOption && len(options) > 0 {
+		isStrayWord := !isOption && len(options) > 0
+		if kind != jaasWord || isStrayWord {
 			return "", nil, errJAAS
 		}
 		if !isOption {
 			before = append(before, name)
 			continue
 		}
+
 		s.rest = value
-		if kind, options[name] = s.value(); kind != jaasWord {
+		kind, options[name] = s.value()
+		if kind != jaasWord {
 			return "", nil, errJAAS
 		}
 	}
@@ -74,8 +79,12 @@ func (s *jaasScanner) value() (kind rune, text string) {
 	if c, _ := utf8.DecodeRuneInString(s.rest); s.rest == "" || !isWordChar(c) {
 		return s.next()
 	}
-	comments := strings.ContainsAny(s.rest, "\r\n") || strings.Contains(s.rest, "/*")
-	return jaasWord, s.takeWhile(func(c rune) bool { return isWordChar(c) || c == '=' || c == '/' && !comments })
+
+	mayHaveComments := strings.ContainsAny(s.rest, "\r\n") || strings.Contains(s.rest, "/*")
+	return jaasWord, s.takeWhile(func(c rune) bool {
+		isLiteralSlash := c == '/' && !mayHaveComments
+		return isWordChar(c) || c == '=' || isLiteralSlash
+	})
 }
 
 // takeWhile consumes and returns the leading characters for which belongs is true.

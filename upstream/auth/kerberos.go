@@ -58,6 +58,7 @@ func (c *clientConfig) loadKerberos(creds *credentials, jaas map[string]string) 
 		return errors.New(`GSSAPI needs a keytab and a principal, and cannot use a ticket cache or a password: set ` +
 			`keyTab="..." principal="..." in sasl.jaas.config, or set sasl.kerberos.keytab and sasl.kerberos.principal`)
 	}
+
 	c.recordPath(path)
 	m := &kerberosMechanism{
 		service: cmp.Or(jaas["serviceName"], c.get("sasl.kerberos.service.name"), "kafka"),
@@ -67,8 +68,10 @@ func (c *clientConfig) loadKerberos(creds *credentials, jaas map[string]string) 
 	if m.conf, err = c.loadKrb5Conf(); err != nil {
 		return err
 	}
+
 	m.user, m.realm, _ = strings.Cut(principal, "@")
-	if m.realm = cmp.Or(m.realm, m.conf.defaults["default_realm"]); m.realm == "" {
+	m.realm = cmp.Or(m.realm, m.conf.defaults["default_realm"])
+	if m.realm == "" {
 		return fmt.Errorf("the principal %s has no realm, and %s has no default_realm: write %[1]s@REALM",
 			principal, m.conf.path)
 	}
@@ -78,7 +81,9 @@ func (c *clientConfig) loadKerberos(creds *credentials, jaas map[string]string) 
 	if _, _, err := m.readKeytab(); err != nil {
 		return err
 	}
-	creds.mechanism, creds.user = m, m.user+"@"+m.realm
+
+	creds.mechanism = m
+	creds.user = m.user + "@" + m.realm
 	creds.check = func(ctx context.Context, broker string) (validity, error) {
 		return m.ticketCache(broker).check(ctx, broker)
 	}

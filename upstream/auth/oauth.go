@@ -255,9 +255,11 @@ func (c *clientConfig) azureTokens(jaas map[string]string) (tokenSource, error) 
 // https.ca settings.
 func (c *clientConfig) newEndpoint(key, address string, options map[string]string) (*tokenEndpoint, error) {
 	endpoint, err := url.Parse(address)
-	if err != nil || endpoint.Scheme != "https" && endpoint.Scheme != "http" || endpoint.Host == "" {
+	isHTTP := err == nil && (endpoint.Scheme == "https" || endpoint.Scheme == "http")
+	if !isHTTP || endpoint.Host == "" {
 		return nil, fmt.Errorf("%s is not a valid URL: it must start with https:// or http://", key)
 	}
+
 	sub := *c
 	sub.values = map[string]string{"ssl.ca.location": c.get("https.ca.location"), "ssl.ca.pem": c.get("https.ca.pem")}
 	maps.Copy(sub.values, options)
@@ -272,6 +274,7 @@ func (c *clientConfig) newEndpoint(key, address string, options map[string]strin
 			return verifyChain.verify(state.PeerCertificates, config.RootCAs, "")
 		}
 	}
+
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = config
 	disableKeepAlives(transport)

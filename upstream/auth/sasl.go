@@ -30,11 +30,8 @@ func (c *clientConfig) loginHandler() string {
 // mechanismName returns the SASL mechanism to log in with.
 func (c *clientConfig) mechanismName(jaas map[string]string) (string, error) {
 	mechanism := strings.ToUpper(c.get("sasl.mechanism", "sasl.mechanisms"))
-	// MSK offers both mechanisms on its IAM port. A librdkafka application signs its tokens in code, so only the
-	// brokers' names show that it uses IAM.
-	iam := c.loginHandler() == awsHandler || simpleName(c.get("sasl.client.callback.handler.class")) == awsHandler ||
-		c.loginHandler() == "" && c.get(endpointKey) == "" &&
-			mskRegion(c.values["bootstrap.servers"]+c.values["metadata.broker.list"]) != ""
+	// MSK offers both OAUTHBEARER and AWS_MSK_IAM on its IAM port.
+	iam := c.usesIAM()
 	switch {
 	case mechanism == "OAUTHBEARER" && iam:
 		return "AWS_MSK_IAM", nil
@@ -47,6 +44,18 @@ func (c *clientConfig) mechanismName(jaas map[string]string) (string, error) {
 		return "GSSAPI", nil // the default of both clients
 	}
 	return "", errors.New("sasl.mechanism is missing")
+}
+
+// usesIAM reports whether the client's tokens, if it uses any, come from AWS IAM.
+func (c *clientConfig) usesIAM() bool {
+	if c.loginHandler() == awsHandler || simpleName(c.get("sasl.client.callback.handler.class")) == awsHandler {
+		return true
+	}
+
+	// A librdkafka application signs its tokens in code, so only the brokers' names show that it uses IAM.
+	hasOtherTokenSource := c.loginHandler() != "" || c.get(endpointKey) != ""
+	brokers := c.values["bootstrap.servers"] + c.values["metadata.broker.list"]
+	return !hasOtherTokenSource && mskRegion(brokers) != ""
 }
 
 // loadSASL sets the SASL mechanism and user.

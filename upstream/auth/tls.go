@@ -80,9 +80,11 @@ func (c *clientConfig) clientCertificates(password func(key string) string) ([]t
 func (c *clientConfig) loadStore(s *keyStore, pw passwords, keys ...string) (found bool, err error) {
 	for _, key := range keys {
 		path := c.get(key)
-		if path == "" || key == "ssl.ca.location" && path == "probe" { // librdkafka's value for the system CAs
+		usesSystemCAs := key == "ssl.ca.location" && path == "probe" // as in librdkafka
+		if path == "" || usesSystemCAs {
 			continue
 		}
+
 		c.recordPath(path)
 		if entries, err := os.ReadDir(c.resolvePath(path)); err == nil {
 			c.loadCertDir(s, path, entries)
@@ -92,7 +94,9 @@ func (c *clientConfig) loadStore(s *keyStore, pw passwords, keys ...string) (fou
 		if err != nil {
 			return true, fmt.Errorf("%s: %w", key, err)
 		}
-		switch err = s.add(text, pw); {
+
+		err = s.add(text, pw)
+		switch {
 		case errors.Is(err, errStorePassword):
 			password := "ssl.keystore.password"
 			if s.certsOnly {

@@ -131,14 +131,18 @@ func (b *batchedConn) Read(p []byte) (n int, err error) {
 		if b.readAhead <= len(p) {
 			return b.Conn.Read(p)
 		}
+
 		b.in = batches(b.readAhead).Get().(*[]byte)
 		n, err = b.Conn.Read((*b.in)[:min(b.readAhead, len(*b.in))])
-		if b.unread = (*b.in)[:n]; n > 0 {
+		b.unread = (*b.in)[:n]
+		if n > 0 {
 			err = nil // the next read returns the error again
 		}
 	}
+
 	n = copy(p, b.unread)
-	if b.unread = b.unread[n:]; len(b.unread) == 0 {
+	b.unread = b.unread[n:]
+	if len(b.unread) == 0 {
 		batches(len(*b.in)).Put(b.in)
 		b.in, b.unread = nil, nil
 	}

@@ -118,19 +118,16 @@ func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error
 		}
 		form.Set(field, value)
 	}
+
 	requested := time.Now()
-	status, body, err := e.post(form, e.secretInForm)
-	if err == nil && status/100 != 2 && e.secret != "" {
-		if again, other, err := e.post(form, !e.secretInForm); err == nil && again/100 == 2 {
-			status, body, e.secretInForm = again, other, !e.secretInForm
-		}
-	}
+	status, body, err := e.postEitherWay(form)
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err // without the URL
 	}
 	if err != nil {
 		return "", expiry, err
 	}
+
 	// Like Kafka's clients, ignore the content type and allow a fractional lifetime.
 	var response struct {
 		AccessToken string      `json:"access_token"`
@@ -139,8 +136,10 @@ func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error
 		Error       string      `json:"error"`
 		Description string      `json:"error_description"`
 	}
-	if fields, _ := url.ParseQuery(string(body)); json.Unmarshal(body, &response) != nil && fields.Has("access_token") {
-		response.AccessToken, response.ExpiresIn = fields.Get("access_token"), json.Number(fields.Get("expires_in"))
+	jsonErr := json.Unmarshal(body, &response)
+	if fields, _ := url.ParseQuery(string(body)); jsonErr != nil && fields.Has("access_token") {
+		response.AccessToken = fields.Get("access_token")
+		response.ExpiresIn = json.Number(fields.Get("expires_in"))
 	}
 	response.AccessToken = cmp.Or(response.AccessToken, response.IDToken) // as in Kafka
 	if status/100 != 2 || response.AccessToken == "" {
@@ -149,11 +148,29 @@ func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error
 			form.Get("refresh_token"), form.Get("password"))
 		return "", expiry, fmt.Errorf("HTTP status %d: %.*q", status, maxQuotedBytes, why)
 	}
+
 	expiry = jwtExpiry(response.AccessToken)
 	if seconds, _ := response.ExpiresIn.Float64(); seconds > 0 { // unlike exp, it does not depend on the clocks
 		expiry = requested.Add(time.Duration(min(seconds, maxSessionLifetime.Seconds()) * float64(time.Second)))
 	}
 	return response.AccessToken, expiry, nil
+}
+
+// postEitherWay posts form with the client secret where the server last accepted it: in the Authorization header or in
+// the form. If the server refuses that, it tries the other place. If both fail, it returns the first response.
+func (e *tokenEndpoint) postEitherWay(form url.Values) (status int, body []byte, err error) {
+	status, body, err = e.post(form, e.secretInForm)
+	refused := err == nil && status/100 != 2
+	if !refused || e.secret == "" {
+		return status, body, err
+	}
+
+	retryStatus, retryBody, retryErr := e.post(form, !e.secretInForm)
+	if retryErr != nil || retryStatus/100 != 2 {
+		return status, body, nil
+	}
+	e.secretInForm = !e.secretInForm
+	return retryStatus, retryBody, nil
 }
 
 func (e *tokenEndpoint) basicCredentials() string {
