@@ -17,7 +17,9 @@ var (
 
 func createTopic(_ *call, _ *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 	t := kmsg.NewCreateTopicsResponseTopic()
-	t.Topic, t.ErrorCode, t.ErrorMessage = Name, kerr.TopicAlreadyExists.Code, new("Topic '"+Name+"' already exists.")
+	t.Topic = Name
+	t.ErrorCode = kerr.TopicAlreadyExists.Code
+	t.ErrorMessage = new("Topic '" + Name + "' already exists.")
 	resp.Topics = append(resp.Topics, t)
 }
 

@@ -40,8 +40,11 @@ func (e *encoder) add(r *replicate.StoredRecord, space int) bool {
 	b := &e.batch
 	value, timestampMs := publicValue(e.value[:], r)
 	if b.NumRecords == 0 {
-		b.FirstOffset, b.FirstTimestamp, b.MaxTimestamp = r.Offset, timestampMs, timestampMs
+		b.FirstOffset = r.Offset
+		b.FirstTimestamp = timestampMs
+		b.MaxTimestamp = timestampMs
 	}
+
 	record := kmsg.Record{
 		TimestampDelta64: timestampMs - b.FirstTimestamp,
 		OffsetDelta:      int32(r.Offset - b.FirstOffset),
@@ -54,9 +57,11 @@ func (e *encoder) add(r *replicate.StoredRecord, space int) bool {
 	if batchHeaderBytes+len(records)+len(body) > space || r.Offset-b.FirstOffset > math.MaxInt32 {
 		return false
 	}
+
 	b.Records = append(records, body...)
 	b.NumRecords++
-	b.LastOffsetDelta, b.MaxTimestamp = record.OffsetDelta, max(b.MaxTimestamp, timestampMs)
+	b.LastOffsetDelta = record.OffsetDelta
+	b.MaxTimestamp = max(b.MaxTimestamp, timestampMs)
 	return true
 }
 
@@ -67,9 +72,16 @@ func (e *encoder) finish() []byte {
 	if e.empty() {
 		return nil
 	}
-	b, size := &e.batch, batchHeaderBytes+len(e.batch.Records)
-	b.Length, b.PartitionLeaderEpoch, b.Magic = int32(size-lengthEnd), leaderEpoch, 2
-	b.ProducerID, b.ProducerEpoch, b.FirstSequence = -1, -1, -1
+
+	b := &e.batch
+	size := batchHeaderBytes + len(e.batch.Records)
+	b.Length = int32(size - lengthEnd)
+	b.PartitionLeaderEpoch = leaderEpoch
+	b.Magic = 2
+	b.ProducerID = -1
+	b.ProducerEpoch = -1
+	b.FirstSequence = -1
+
 	out := b.AppendTo(make([]byte, 0, size))
 	binary.BigEndian.PutUint32(out[crcEnd-4:], crc32.Checksum(out[crcEnd:], castagnoli))
 	e.batch = kmsg.RecordBatch{Records: b.Records[:0]}

@@ -17,7 +17,10 @@ const (
 
 // ListsAll reports whether a Metadata request asks for all topics.
 func ListsAll(req *kmsg.MetadataRequest) bool {
-	return req.Topics == nil || req.Version == 0 && len(req.Topics) == 0
+	if req.Version == 0 {
+		return len(req.Topics) == 0
+	}
+	return req.Topics == nil
 }
 
 // splitMetadata always keeps an upstream request, because its response lists the brokers.
@@ -48,8 +51,11 @@ func metadata(a *call, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	if !a.available() && ListsAll(req) {
 		return // some clients fail on any topic's error, even one they do not use
 	}
+
 	t := kmsg.NewMetadataResponseTopic()
-	t.Topic, t.TopicID, t.IsInternal = new(Name), a.ID(), true
+	t.Topic = new(Name)
+	t.TopicID = a.ID()
+	t.IsInternal = true
 	if req.IncludeTopicAuthorizedOperations {
 		t.AuthorizedOperations = authorizedOperations
 	}
@@ -68,11 +74,17 @@ func splitPage(ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ *kmsg.De
 	if ours.Cursor == nil {
 		return ours, theirs
 	}
+
 	cursor := ours.Cursor
+	startsAfterTopic := cursor.Topic > Name
+	namesUnrequestedTopic := cursor.Topic < Name && theirs == nil
+	isInvalid := cursor.Partition < 0 || namesUnrequestedTopic
 	switch {
-	case cursor.Topic > Name || cursor.Partition < 0 || cursor.Topic < Name && theirs == nil:
-		return nil, nil // the page starts after this topic, or Kafka will reject the cursor
+	case startsAfterTopic || isInvalid:
+		// The whole request goes to Kafka, which rejects an invalid cursor.
+		return nil, nil
 	case cursor.Topic < Name || theirs == nil:
+		// Kafka accepts the cursor as it is, or gets no request.
 	case len(theirs.Topics) == 0:
 		theirs.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: Name + "-"} // the next possible topic name
 	default:
@@ -127,9 +139,13 @@ func joinPages(req *kmsg.DescribeTopicPartitionsRequest, ours, theirs *kmsg.Desc
 	case next != nil && next.Topic == Name: // the page ends inside the upstream's own __consumer_offsets
 		theirs.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: Name + "-"}
 	}
-	theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(t kmsg.DescribeTopicPartitionsResponseTopic) bool {
-		return stringValue(t.Topic) == Name || stringValue(t.Topic) > Name && ours.NextCursor != nil
-	}), ours.Topics...)
+
+	theirs.Topics = slices.DeleteFunc(theirs.Topics, func(t kmsg.DescribeTopicPartitionsResponseTopic) bool {
+		name := stringValue(t.Topic)
+		isOnLaterPage := name > Name && ours.NextCursor != nil
+		return name == Name || isOnLaterPage
+	})
+	theirs.Topics = append(theirs.Topics, ours.Topics...)
 	slices.SortStableFunc(theirs.Topics, func(a, b kmsg.DescribeTopicPartitionsResponseTopic) int {
 		return strings.Compare(stringValue(a.Topic), stringValue(b.Topic))
 	})

@@ -64,7 +64,9 @@ func measureFetch(resp *kmsg.FetchResponse) (bytes int, failed bool) {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			bytes += len(p.RecordBatches)
-			failed = failed || p.ErrorCode != 0 && p.ErrorCode != kerr.NotLeaderForPartition.Code
+			if p.ErrorCode != 0 && p.ErrorCode != kerr.NotLeaderForPartition.Code {
+				failed = true
+			}
 		}
 	}
 	return bytes, failed
@@ -90,7 +92,10 @@ func failFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, code int16) {
 		for i := range t.Partitions {
 			p := &topic.Partitions[i]
 			p.Default()
-			p.Partition, p.ErrorCode, p.HighWatermark, p.RecordBatches = t.Partitions[i].Partition, code, -1, []byte{}
+			p.Partition = t.Partitions[i].Partition
+			p.ErrorCode = code
+			p.HighWatermark = -1
+			p.RecordBatches = []byte{}
 		}
 		resp.Topics = append(resp.Topics, topic)
 	}
@@ -148,8 +153,10 @@ func (f *fetchState) openCursors() {
 		ours := f.matches(t.Topic, t.TopicID) // a peer may have a different topic ID
 		f.cursors = slices.Grow(f.cursors, min(len(t.Partitions), Partitions))
 		for j := range t.Partitions {
-			asked, p := &t.Partitions[j], &f.resp.Topics[i].Partitions[j]
-			switch p.ErrorCode = checkPartition(asked.Partition, asked.CurrentLeaderEpoch); {
+			asked := &t.Partitions[j]
+			p := &f.resp.Topics[i].Partitions[j]
+			p.ErrorCode = checkPartition(asked.Partition, asked.CurrentLeaderEpoch)
+			switch {
 			case !ours:
 				p.ErrorCode = kerr.UnknownTopicID.Code
 			case p.ErrorCode != 0:
@@ -232,10 +239,14 @@ func (f *fetchState) rejectOutOfRange() {
 	if f.active.Barrier() != nil || !f.log.Ends(ends[:]) {
 		return
 	}
+
 	for _, c := range f.cursors {
 		if c.offset > ends[c.Partition] {
-			c.ErrorCode, f.finished = kerr.OffsetOutOfRange.Code, true
-			c.HighWatermark, c.LastStableOffset, c.LogStartOffset = -1, -1, -1
+			c.ErrorCode = kerr.OffsetOutOfRange.Code
+			f.finished = true
+			c.HighWatermark = -1
+			c.LastStableOffset = -1
+			c.LogStartOffset = -1
 		}
 	}
 }
@@ -247,7 +258,9 @@ func (f *fetchState) readAvailable() {
 		for c.offset < f.endOffsets[c.Partition] && f.advance(c) {
 		}
 		end := max(f.endOffsets[c.Partition], c.offset) // the reader may come from a replica that is further ahead
-		c.HighWatermark, c.LastStableOffset, c.LogStartOffset = end, end, 0
+		c.HighWatermark = end
+		c.LastStableOffset = end
+		c.LogStartOffset = 0
 	}
 }
 
@@ -258,14 +271,21 @@ func (f *fetchState) advance(c *cursor) (more bool) {
 		f.finished = true
 		return false
 	}
+
 	more = true
 	add := func(r replicate.StoredRecord) bool {
 		first := f.bytes == 0 && f.encoder.empty() && f.bufferedBytes.Load() <= maxBufferedBytes
-		if more = f.encoder.add(&r, space) || first && f.encoder.add(&r, math.MaxInt); more {
+		more = f.encoder.add(&r, space)
+		if !more && first {
+			// As in Kafka, a response's first record may exceed the limits, so that the reader advances (KIP-74).
+			more = f.encoder.add(&r, math.MaxInt)
+		}
+		if more {
 			c.offset = r.Offset + 1
 		}
 		return more
 	}
+
 	switch recent, stored := f.head.at(c.Partition, c.offset); {
 	case recent != nil && recent.first() == c.offset && len(recent.batch) <= space:
 		c.offset = recent.next()
@@ -280,12 +300,17 @@ func (f *fetchState) advance(c *cursor) (more bool) {
 		c.ErrorCode = f.scan(c.Partition, c.offset, func(r replicate.StoredRecord) bool {
 			return r.Offset < stored && add(r)
 		})
-		if more = more && c.ErrorCode == 0; more {
+		more = more && c.ErrorCode == 0
+		if more {
 			c.offset = stored // skip a gap left by compaction
 		}
 	}
+
 	f.append(c, f.encoder.finish())
-	f.finished = f.finished || !more && (f.bytes > 0 || c.ErrorCode != 0)
+	hasResult := f.bytes > 0 || c.ErrorCode != 0
+	if !more && hasResult {
+		f.finished = true
+	}
 	return more
 }
 

@@ -73,7 +73,8 @@ func (c *chunk) size() int    { return 2*len(c.batch) + recordOverhead*len(c.rec
 func (h *head) follow() {
 	h.followMu.Lock()
 	defer h.followMu.Unlock()
-	if h.recentlyFetched = true; !h.following {
+	h.recentlyFetched = true
+	if !h.following {
 		h.following = true
 		h.log.Follow(h.feed)
 		time.AfterFunc(followIdleTimeout, h.stopIfUnused)
@@ -117,7 +118,10 @@ func (t *Topic) ReplaceLog(replace func()) {
 func (h *head) clear() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.partitions, h.evictionOrder, h.bytes, h.encoder = [Partitions]partitionHead{}, nil, 0, encoder{}
+	h.partitions = [Partitions]partitionHead{}
+	h.evictionOrder = nil
+	h.bytes = 0
+	h.encoder = encoder{}
 }
 
 // feed receives a new record. It runs on the log's goroutine.
@@ -168,19 +172,27 @@ func (h *head) publish(urgent bool) {
 func (h *head) takeUnpublished(urgent bool) (fresh [Partitions][]replicate.StoredRecord, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	now := time.Now()
-	if !h.publishScheduled || !urgent && now.Before(h.pausedUntil) {
+	paused := !urgent && now.Before(h.pausedUntil)
+	if !h.publishScheduled || paused {
 		return fresh, false
 	}
+
 	for i := range h.partitions {
-		fresh[i], h.partitions[i].unpublished = h.partitions[i].unpublished, nil
+		fresh[i] = h.partitions[i].unpublished
+		h.partitions[i].unpublished = nil
 		h.windowRecords += len(fresh[i])
 	}
 	if elapsed := now.Sub(h.windowStart); elapsed >= rateWindow {
-		h.rate, h.windowRecords, h.windowStart = float64(h.windowRecords)/elapsed.Seconds(), 0, now
+		h.rate = float64(h.windowRecords) / elapsed.Seconds()
+		h.windowRecords = 0
+		h.windowStart = now
 	}
+
 	pause := time.Duration(float64(h.readers.Load()) * float64(pausePerReader) * min(1, h.rate/busyRate))
-	h.publishScheduled, h.pausedUntil = false, now.Add(min(pause, maxPause))
+	h.publishScheduled = false
+	h.pausedUntil = now.Add(min(pause, maxPause))
 	return fresh, true
 }
 

@@ -55,21 +55,27 @@ func listOffsets(a *call, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsRe
 			return
 		}
 	}
+
+	// Every partition starts with an error, which stays if the log is not available.
+	failListOffsets(req, resp, kerr.NotLeaderForPartition.Code)
 	var ends [Partitions]int64
-	if failListOffsets(req, resp, kerr.NotLeaderForPartition.Code); !a.log.Ends(ends[:]) {
+	if !a.log.Ends(ends[:]) {
 		return
 	}
+
 	named := map[int32]int{}
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
 			named[p.Partition]++
 		}
 	}
+
 	for i, t := range req.Topics {
 		for j, asked := range t.Partitions {
 			p := &resp.Topics[i].Partitions[j]
 			minVersion, special := minVersionFor[asked.Timestamp]
-			switch p.ErrorCode = checkPartition(p.Partition, asked.CurrentLeaderEpoch); {
+			p.ErrorCode = checkPartition(p.Partition, asked.CurrentLeaderEpoch)
+			switch {
 			case named[p.Partition] > 1:
 				p.ErrorCode = kerr.InvalidRequest.Code
 			case asked.Timestamp < 0 && (!special || req.Version < minVersion):

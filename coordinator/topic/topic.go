@@ -71,7 +71,9 @@ func New(log Log, active Active, logger *slog.Logger, metrics *tracing.Metrics) 
 		warnings: tracing.Warnings{Logger: logger},
 		storeSem: make(chan struct{}, 1),
 	}
-	t.head.log, t.head.readers, t.head.changed = log, &t.activeFetches, make(chan struct{})
+	t.head.log = log
+	t.head.readers = &t.activeFetches
+	t.head.changed = make(chan struct{})
 	t.head.warnings = &t.warnings
 	t.id.Store(&derivedID{})
 	return t
@@ -93,7 +95,10 @@ func (t *Topic) ID() [16]byte {
 
 // matches reports whether a name, or an ID if the name is empty, refers to this topic.
 func (t *Topic) matches(name string, id [16]byte) bool {
-	return name == Name || name == "" && id != [16]byte{} && id == t.ID()
+	if name != "" {
+		return name == Name
+	}
+	return id != [16]byte{} && id == t.ID()
 }
 
 // Concerns reports whether requests with this API key may need Split.
