@@ -165,7 +165,9 @@ func (s *Server) dropCachedFeeds() {
 	}
 	for _, f := range s.feeds {
 		f.mu.Lock()
-		f.expiresAt, f.encoded, f.preview = time.Time{}, nil, nil
+		f.expiresAt = time.Time{}
+		f.encoded = nil
+		f.preview = nil
 		f.mu.Unlock()
 	}
 }

@@ -107,13 +107,16 @@ func WriteGroups(w io.Writer, all *report.List) error {
 		_, err := fmt.Fprintln(w, "There are no groups yet. A group appears when a consumer uses it through a sidecar.")
 		return err
 	}
+
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprint(t, "GROUP\tSTATE\tSTATUS\tMEMBERS\tPARTITIONS\tLAG\tBEHIND\tOWNER\tLAST REBALANCE")
-	groups, partial := worstFirst(all.Groups), false
+	groups := worstFirst(all.Groups)
+	partial := false
 	if slices.ContainsFunc(groups, func(g report.GroupSummary) bool { return g.Refused != nil }) {
 		fmt.Fprint(t, "\tREFUSED")
 	}
 	fmt.Fprintln(t)
+
 	for _, g := range groups {
 		state := g.State
 		if state == report.DeadState {
@@ -122,10 +125,14 @@ func WriteGroups(w io.Writer, all *report.List) error {
 		if g.Kind == group.ConsumerType {
 			state += "/consumer"
 		}
-		members, partitions, lag := int64(g.Members), int64(g.Offsets), formatOptional(g.Lag)
+		members := int64(g.Members)
+		partitions := int64(g.Offsets)
+		lag := formatOptional(g.Lag)
 		if report.LagNote(g.Activity) != "" {
-			lag, partial = lag+"+", true
+			lag = lag + "+"
+			partial = true
 		}
+
 		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
 			Abbreviate(g.Group), state, cmp.Or(g.Trouble(), report.NotKnown), formatOptional(&members),
 			formatOptional(&partitions), lag, formatSeconds(g.Behind), FormatOwner(g.Home, g.Reason),
@@ -135,6 +142,7 @@ func WriteGroups(w io.Writer, all *report.List) error {
 		}
 		fmt.Fprintln(t)
 	}
+
 	if all.More > 0 {
 		phrase.Fprintf(t, "and %d more\n", all.More)
 	}

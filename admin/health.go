@@ -215,6 +215,7 @@ func (s *Server) checkAlive() Check {
 		check.Detail = "the previous liveness check is still running"
 		return check
 	}
+
 	done := make(chan error, 1)
 	go func() {
 		done <- s.probe.Alive()
@@ -222,7 +223,8 @@ func (s *Server) checkAlive() Check {
 	}()
 	select {
 	case err := <-done:
-		if check.OK = err == nil; !check.OK {
+		check.OK = err == nil
+		if !check.OK {
 			check.Detail = err.Error()
 		}
 	case <-timeout.C:

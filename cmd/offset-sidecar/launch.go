@@ -59,7 +59,12 @@ func newLogger(w io.Writer, config *settings.Config) *slog.Logger {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(config.Log.Level)) // validated when the settings were loaded
 	options := &slog.HandlerOptions{Level: level}
-	if config.Log.Format == "text" || config.Log.Format == "auto" && subcommand.IsTerminal(w) {
+
+	format := config.Log.Format
+	if format == "auto" && subcommand.IsTerminal(w) {
+		format = "text"
+	}
+	if format == "text" {
 		return slog.New(slog.NewTextHandler(w, options))
 	}
 	options.ReplaceAttr = durationsAsText

@@ -60,6 +60,9 @@ func IsCoordinatorMoving(err error) bool {
 
 // IsRejection reports whether an error is the coordinator's response, rather than the lack of one.
 func IsRejection(err error) bool {
+	if errors.Is(err, ErrUndecodable) {
+		return true
+	}
 	var code *kerr.Error
-	return errors.As(err, &code) && !IsCoordinatorMoving(err) || errors.Is(err, ErrUndecodable)
+	return errors.As(err, &code) && !IsCoordinatorMoving(err)
 }

@@ -55,13 +55,19 @@ func Describe(ctx context.Context, upstream api.Requester, id string) (g Group, 
 	if err != nil {
 		return g, err
 	}
+
 	if described.State == "Dead" {
 		g, err = describeOtherTypes(ctx, upstream, id)
-		g.ReadDenied = g.ReadDenied || g.Type == api.NoGroup && LacksRead(described.AuthorizedOperations)
+		if g.Type == api.NoGroup && LacksRead(described.AuthorizedOperations) {
+			g.ReadDenied = true
+		}
 		return g, err
 	}
-	g.Type, g.Stable = api.ClassicGroup, described.State == "Stable" && described.ProtocolType == "consumer"
-	g.Protocol, g.ReadDenied = described.Protocol, LacksRead(described.AuthorizedOperations)
+
+	g.Type = api.ClassicGroup
+	g.Stable = described.State == "Stable" && described.ProtocolType == "consumer"
+	g.Protocol = described.Protocol
+	g.ReadDenied = LacksRead(described.AuthorizedOperations)
 	g.HadMembers = described.ProtocolType != ""
 	for _, m := range described.Members {
 		g.Members = append(g.Members, Member{

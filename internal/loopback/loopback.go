@@ -45,17 +45,21 @@ func Reserve(n int) (int, error) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return 0, err
 	}
+
 	file := func(port int) string { return filepath.Join(reservations, strconv.Itoa(port)) }
 	for range 1000 {
 		base := first + rand.IntN(last-first-n)
 		taken := false
 		for p := base; p < base+n; p++ {
 			info, err := os.Stat(file(p))
-			taken = taken || err == nil && time.Since(info.ModTime()) < keep
+			if err == nil && time.Since(info.ModTime()) < keep {
+				taken = true
+			}
 		}
 		if taken || !portsFree(base, n) {
 			continue
 		}
+
 		for p := base; p < base+n; p++ {
 			if err := os.WriteFile(file(p), []byte{'\n'}, 0o600); err != nil { // write a byte to update the mtime
 				return 0, err

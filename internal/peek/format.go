@@ -120,8 +120,11 @@ func schemaID(data []byte) uint32 {
 	if len(data) <= schemaPrefixBytes || data[0] != 0 || data[1] != 0 { // registries do not reach id 2^24
 		return 0
 	}
+
 	// A long starts with zeros too, as does a pair of numbers.
-	if n := len(data); n == 8 || (n == 12 || n == 16) && !isMostlyText(data[schemaPrefixBytes:]) {
+	mayBeLong := len(data) == 8
+	mayBePair := (len(data) == 12 || len(data) == 16) && !isMostlyText(data[schemaPrefixBytes:])
+	if mayBeLong || mayBePair {
 		return 0
 	}
 	return binary.BigEndian.Uint32(data[1:])

@@ -145,12 +145,19 @@ func (r *reader) readMore(ctx context.Context) error {
 }
 
 func (r *reader) fetch(ctx context.Context, isolation int8) (*kmsg.FetchResponseTopicPartition, error) {
-	req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = r.query.Partition, r.page.Next, fetchBytes
-	req.ReplicaID, req.SessionEpoch, req.IsolationLevel = -1, -1, isolation
+	p := kmsg.NewFetchRequestTopicPartition()
+	p.Partition = r.query.Partition
+	p.FetchOffset = r.page.Next
+	p.PartitionMaxBytes = fetchBytes
+
+	req := kmsg.NewPtrFetchRequest()
+	req.ReplicaID = -1
+	req.SessionEpoch = -1
+	req.IsolationLevel = isolation
 	req.Topics = []kmsg.FetchRequestTopic{
 		{Topic: r.query.Topic, TopicID: r.topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 	}
+
 	resp, err := req.RequestWith(ctx, r.leader)
 	if err != nil {
 		return nil, err
@@ -158,6 +165,7 @@ func (r *reader) fetch(ctx context.Context, isolation int8) (*kmsg.FetchResponse
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return nil, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), errors.New("the broker is throttling this client"))
 	}
+
 	fetched := &resp.Topics[0].Partitions[0]
 	if fetched.ErrorCode == kerr.OffsetOutOfRange.Code {
 		return nil, errors.New("it is past the end of the log")

@@ -48,7 +48,11 @@ func AdvertisesVersion0(key int16) bool {
 // clients. Test: TestOffsetFetchTimeoutCodeDependsOnVersionAndTopics.
 func TimesOutAsLoading(req kmsg.Request) bool {
 	fetch, ok := req.(*kmsg.OffsetFetchRequest)
-	return ok && (fetch.Version >= 7 || fetch.Version >= 2 && fetch.Topics == nil)
+	if !ok {
+		return false
+	}
+	fetchesAllTopics := fetch.Version >= 2 && fetch.Topics == nil
+	return fetch.Version >= 7 || fetchesAllTopics
 }
 
 // IgnoresGroupError reports whether the sender may be aiokafka, which reads only the errors of partitions. It takes a
@@ -79,7 +83,10 @@ func HidesFeature(f kmsg.ApiVersionsResponseSupportedFeature, responseVersion in
 // AsksByID reports whether t is requested by id. With an id, Java sends an empty name and other clients send null.
 // Seen in 4.3. Test: TestMetadataByIDIsDowngradedForOldBrokers.
 func AsksByID(t *kmsg.MetadataRequestTopic) bool {
-	return t.Topic == nil || *t.Topic == "" && t.TopicID != [16]byte{}
+	if t.Topic == nil {
+		return true
+	}
+	return *t.Topic == "" && t.TopicID != [16]byte{}
 }
 
 // ForcesRebalance reports whether a join's reason is that of Java's enforceRebalance (seen in 4.3) or franz-go's

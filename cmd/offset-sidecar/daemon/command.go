@@ -38,8 +38,11 @@ func NewCommand(argv []string, stdout, stderr io.Writer) (*Command, error) {
 	if _, err := exec.LookPath(argv[0]); err != nil {
 		return nil, startError(argv[0], err)
 	}
+
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, stdout, stderr
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = stdout
+	cmd.Stderr = stderr
 	cmd.WaitDelay = time.Second // grandchildren may keep the output pipes open
 	return &Command{Cmd: cmd}, nil
 }
@@ -107,10 +110,12 @@ func (c *Command) wait() {
 	if os.Getpid() == 1 {
 		waitPID = -1
 	}
+
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(waitPID, &status, 0, nil)
-		if pid == c.Process.Pid || err != nil && !errors.Is(err, syscall.EINTR) {
+		waitFailed := err != nil && !errors.Is(err, syscall.EINTR)
+		if pid == c.Process.Pid || waitFailed {
 			c.exitCode = status.ExitStatus()
 			if status.Signaled() {
 				c.exitCode = exitSignalBase + int(status.Signal())
@@ -118,6 +123,7 @@ func (c *Command) wait() {
 			break
 		}
 	}
+
 	_ = c.Wait() // flush the output; Wait4 has already collected the status
 	close(c.exited)
 }
@@ -127,7 +133,9 @@ func (c *Command) forwardSignals(signals <-chan os.Signal) {
 	for {
 		select {
 		case sig := <-signals:
-			if !c.foreground || sig != syscall.SIGQUIT && sig != syscall.SIGWINCH {
+			// The terminal sends its signals to a child in the foreground too.
+			fromTerminal := c.foreground && (sig == syscall.SIGQUIT || sig == syscall.SIGWINCH)
+			if !fromTerminal {
 				c.sendSignal(sig)
 			}
 		case <-c.exited:

@@ -64,13 +64,16 @@ type joinState struct {
 // problem returns nil if the sidecar is part of its cluster, and otherwise the cause that should be fixed first.
 func (j joinState) problem() *joinProblem {
 	peers := slices.DeleteFunc(slices.Clone(j.members), func(m replicate.MemberInfo) bool {
-		return m.ID == j.self || m.State != "alive" && m.State != "leaving"
+		running := m.State == "alive" || m.State == "leaving"
+		return m.ID == j.self || !running
 	})
+
 	// A sidecar may join during an upstream outage, but not with an --upstream that has never worked and that its peers
 	// do not share.
 	unproven := !j.upstreamReached &&
 		slices.ContainsFunc(peers, func(m replicate.MemberInfo) bool { return m.OtherSeeds })
 	own, other := findUpstreamMismatch(j.self, j.members)
+
 	switch {
 	case j.upstreamErr != nil && unproven:
 		return j.upstreamProblem("the upstream cluster cannot be reached, and --upstream differs from the peers'")
@@ -84,8 +87,9 @@ func (j joinState) problem() *joinProblem {
 			detail: fmt.Sprintf("cluster id %s, not %s", other.Upstream, own),
 			hint:   "check --upstream, --cluster and --join",
 		}
-	// The first sidecars need no DNS to bootstrap, but have joined only if later ones will be able to find them.
 	case j.hasActive && j.attempt.Outcome == replicate.JoinUnresolved:
+		// The first sidecars need no DNS to bootstrap, but have joined only if later ones will be able to find them.
+		return j.discoveryProblem()
 	case j.hasActive && (len(peers) > 0 || j.attempt.Outcome != replicate.JoinPending):
 		return nil
 	case len(peers) > 0:
@@ -192,18 +196,25 @@ func (s *Sidecar) logJoining(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		problem, waited := s.joinProblem(), time.Since(s.openedAt)
+
+		problem := s.joinProblem()
+		waited := time.Since(s.openedAt)
 		if problem == nil {
 			s.logger.Info("joined the cluster", "after", waited.Round(time.Millisecond))
 			return
 		}
+
 		level := slog.LevelInfo
 		if waited >= joinWarnAfter {
 			level = slog.LevelWarn
 		}
-		if before, ok := logged[problem.cause]; ok && before == level || problem.normal && waited < joinQuietFor {
+		lastLevel, wasLogged := logged[problem.cause]
+		isRepeat := wasLogged && lastLevel == level
+		isStillNormal := problem.normal && waited < joinQuietFor
+		if isRepeat || isStillNormal {
 			continue
 		}
+
 		logged[problem.cause] = level
 		s.logger.Log(ctx, level, "waiting to join the cluster", "why", problem.cause, "detail", problem.detail,
 			"join", strings.Join(s.config.Peers.Join, ","), "hint", cmp.Or(problem.hint, "run 'offset-sidecar status'"))

@@ -16,7 +16,10 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 	if cluster == nil || err != nil {
 		return nil, err
 	}
-	cluster.Level, cluster.Scope, cluster.Upstream = currentLevel, s.identity.Scope(), s.upstream
+	cluster.Level = currentLevel
+	cluster.Scope = s.identity.Scope()
+	cluster.Upstream = s.upstream
+
 	p := &s.config.Peers
 	peersOptional := len(p.Join) == 0 && !s.config.IsSet("gossip") && !s.config.IsSet("peer")
 	// Try the ports before replicate binds them. memberlist flattens bind errors to text, which hides their cause.
@@ -35,7 +38,10 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 		}
 		return nil, settings.BindError(bound.flag, bound.addr, err)
 	}
-	if host, _, _ := net.SplitHostPort(p.Gossip); len(p.Keyring) == 0 && p.Token == "" && !settings.IsLoopback(host) {
+
+	host, _, _ := net.SplitHostPort(p.Gossip)
+	encrypted := len(p.Keyring) > 0 || p.Token != ""
+	if !encrypted && !settings.IsLoopback(host) {
 		s.logger.Warn("gossip is not encrypted", "gossip", p.Gossip,
 			"hint", "anyone who can reach --gossip can read and change the list of sidecars; set --gossip-key-file")
 	}

@@ -62,17 +62,21 @@ func (s *Sidecar) replaceCore(order recovery.Order) error {
 		return errors.New("the disk is full and the data directory stays locked until this process exits; " +
 			"free some space and start the sidecar again")
 	}
+
 	rewriteErr := order.Rewrite(s.config.DataDir, term, s.logger)
 	if rewriteErr != nil {
 		s.logger.Error("auto-recovery failed; will retry", "err", rewriteErr)
 	}
+
 	c, err := s.openCore(cluster)
 	if err != nil {
 		return err
 	}
-	if c.recovered = rewriteErr == nil && order.Action != recovery.Rejoin; c.recovered {
+	c.recovered = rewriteErr == nil && order.Action != recovery.Rejoin
+	if c.recovered {
 		c.coordinator.SetSilence(silenceAtLoss(old.coordinator.Silence(), s.openedAt, order.RenewedAt))
 	}
+
 	s.offsetsTopic.ReplaceLog(func() { s.current.Store(c) })
 	s.startCore(c)
 	s.proxy.Replace(proxy.Backend{Node: c.node.ID(), Coordinator: c.coordinator, Store: c.node.Local(), Peers: c.node})

@@ -95,9 +95,12 @@ func mergeListedGroups(all *report.List, listed []kmsg.ListGroupsResponseGroup) 
 		switch at, known := findGroup(all, g.Group); {
 		case known:
 			local := &all.Groups[at]
-			ownedUpstream, ownedLocally := local.Home == ownership.Upstream.String(), local.Home == ownership.Local.String()
-			if ownedUpstream || !ownedLocally && local.State != g.GroupState {
-				local.Summary, local.LastRebalance = entry.Summary, time.Time{}
+			ownedUpstream := local.Home == ownership.Upstream.String()
+			isMigrating := !ownedUpstream && local.Home != ownership.Local.String()
+			differsInMigration := isMigrating && local.State != g.GroupState
+			if ownedUpstream || differsInMigration {
+				local.Summary = entry.Summary
+				local.LastRebalance = time.Time{}
 			}
 		case strings.HasPrefix(g.Group, settings.InternalGroupPrefix):
 		case all.More > 0 && at == len(all.Groups): // it may be a local group that was omitted
@@ -152,7 +155,8 @@ func (s *Sidecar) addMigrationStates(ctx context.Context, all *report.List, ids 
 
 // groupReport returns the detailed report on one group.
 func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, error) {
-	r, config := &report.Report{}, api.ReportConfig
+	r := &report.Report{}
+	config := api.ReportConfig
 	if id == "" {
 		config = api.OneReportConfig
 	}
@@ -163,14 +167,18 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 		// Refusals are also recorded by a producer's own sidecar, and by a formerly active one.
 		r.AddRefusals(s.coordinator().Refusals(id))
 	}
-	hasProblem := r.Occupied || r.Denied || r.Deleting || r.Refused != "" || r.Trouble != "" || len(r.Refusals) > 0
+
+	hasRefusals := r.Denied || r.Refused != "" || len(r.Refusals) > 0
+	hasProblem := hasRefusals || r.Occupied || r.Deleting || r.Trouble != ""
 	if !r.Known && !hasProblem && r.Home == ownership.Local.String() {
 		return nil, s.unknownGroupError(ctx, id, r.ActiveSince)
 	}
+
 	r.AddUncommittedPartitions()
 	timedOut := s.addLogOffsets(ctx, r)
 	r.Sidecars = s.Members().Summary
-	if r.Outage = upstreamNote(s.upstream.Err()); r.Outage == "" && timedOut {
+	r.Outage = upstreamNote(s.upstream.Err())
+	if r.Outage == "" && timedOut {
 		r.Outage = "The upstream cluster did not return the end offsets of some partitions in time. " +
 			"Their lag is unknown, and the group may receive no records from them."
 	}
@@ -279,6 +287,7 @@ func (s *Sidecar) addLogOffsets(ctx context.Context, r *report.Report) (timedOut
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // without the starts, the last scan's NothingUntil applies
 	defer cancel()
 	starts, _ := s.listOffsets(ctx, r.Offsets, coordinator.Earliest)
+
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
 		at := lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}
@@ -286,8 +295,9 @@ func (s *Sidecar) addLogOffsets(ctx context.Context, r *report.Report) (timedOut
 			o.Start = &start
 		}
 		if end, known := ends[at]; known {
-			// A share group has already consumed some of those records.
-			if o.End = &end; o.Offset >= 0 && r.Reason != report.ReasonShare {
+			o.End = &end
+			// A share group has no such lag, because it has already consumed some of the records after its offset.
+			if o.Offset >= 0 && r.Reason != report.ReasonShare {
 				o.Lag = new(lag.Unread(o.Offset, max(starts[at], o.NothingUntil), end))
 				o.Behind = reconcileTimeLag(o.Behind, *o.Lag)
 			}

@@ -231,7 +231,10 @@ type overview struct {
 // change.
 func (s *Sidecar) dashboardStatus() overview {
 	status := s.Status()
-	status.UptimeSeconds, status.Upstream.AskedAt, status.Settings, status.Metrics = 0, nil, nil, nil
+	status.UptimeSeconds = 0
+	status.Upstream.AskedAt = nil
+	status.Settings = nil
+	status.Metrics = nil
 	for i := range status.Members {
 		m := &status.Members[i]
 		m.LastContactMS = nil
@@ -239,7 +242,12 @@ func (s *Sidecar) dashboardStatus() overview {
 			m.Lag = nil
 		}
 	}
-	return overview{status, !s.config.Proxy.CheckACLs, s.withAddressFlags("offset-sidecar groups peek")}
+
+	return overview{
+		Sidecar:     status,
+		PeekAllowed: !s.config.Proxy.CheckACLs,
+		PeekCommand: s.withAddressFlags("offset-sidecar groups peek"),
+	}
 }
 
 // Members returns this sidecar's current view of the cluster.

@@ -76,12 +76,14 @@ func (s *Sidecar) buildCheckedView(ctx context.Context, view api.View, id string
 	if view == api.ListView || !mayDescribe(kmsg.ACLResourceTypeGroup, id) {
 		return nil, fmt.Errorf("%w: your login needs an ACL for DESCRIBE on GROUP %q", errViewDenied, id)
 	}
+
 	value, err := s.buildView(ctx, view, id)
 	if errors.Is(err, admin.ErrNoGroup) { // its text can name other groups
 		return nil, noGroupDataError(fmt.Sprintf("the sidecars have no record of group %q", id))
 	} else if err != nil {
 		return nil, errors.New("no coordinator is responding; check 'offset-sidecar status'")
 	}
+
 	visible := map[string]bool{"": true}
 	hidden := func(topic string) bool {
 		if _, checked := visible[topic]; !checked {
@@ -89,13 +91,16 @@ func (s *Sidecar) buildCheckedView(ctx context.Context, view api.View, id string
 		}
 		return !visible[topic]
 	}
+
 	if h, ok := value.(*lag.CommitHistory); ok {
 		h.Commits = slices.DeleteFunc(h.Commits, func(c group.Commit) bool { return hidden(c.Topic) })
 		h.Events = slices.DeleteFunc(h.Events, func(e group.Event) bool { return namesTopic(e, hidden) })
 		return h, nil
 	}
+
 	r := value.(*report.Report)
-	if r.Sidecars = ""; namesTopic(r, hidden) || len(r.Open) > 0 || len(r.Refusals) > 0 {
+	r.Sidecars = ""
+	if namesTopic(r, hidden) || len(r.Open) > 0 || len(r.Refusals) > 0 {
 		return nil, fmt.Errorf("%w: the report on group %q names open transactions, rejected requests or topics "+
 			"that your login may not see; use 'offset-sidecar groups describe', or --admin", errViewDenied, id)
 	}

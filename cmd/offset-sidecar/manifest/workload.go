@@ -200,8 +200,9 @@ func (w *workload) parallel() bool {
 
 // podsOverlap reports whether more than one pod can run at a time.
 func (w *workload) podsOverlap() bool {
-	return w.parallel() || w.jobField("podReplacementPolicy") == "TerminatingOrFailed" ||
-		w.Kind == "CronJob" && text(w.object, "spec", "concurrencyPolicy") != "Forbid"
+	replacesTerminatingPods := w.jobField("podReplacementPolicy") == "TerminatingOrFailed"
+	runsConcurrentJobs := w.Kind == "CronJob" && text(w.object, "spec", "concurrencyPolicy") != "Forbid"
+	return w.parallel() || replacesTerminatingPods || runsConcurrentJobs
 }
 
 // selector returns labels that select the workload's pods. It prefers the workload's own, because pods from before a

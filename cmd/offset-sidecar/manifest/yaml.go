@@ -38,7 +38,8 @@ func (w *workload) parse(name string) *yaml.Node {
 func inlineYAML(value any) string {
 	var node yaml.Node
 	_ = node.Encode(value) // cannot fail for strings
-	if node.Style |= yaml.FlowStyle; strings.Contains(node.Value, "\n") {
+	node.Style |= yaml.FlowStyle
+	if strings.Contains(node.Value, "\n") {
 		node.Style = yaml.DoubleQuotedStyle
 	}
 	out, _ := yaml.Marshal(&node)

@@ -83,14 +83,12 @@ func canonicalHost(host string) string {
 
 // isWildcard reports whether host means all local addresses.
 func isWildcard(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "" || ip != nil && ip.IsUnspecified()
+	return host == "" || net.ParseIP(host).IsUnspecified()
 }
 
 // IsLoopback reports whether host is localhost or a loopback address.
 func IsLoopback(host string) bool {
-	ip := net.ParseIP(host)
-	return strings.EqualFold(host, "localhost") || ip != nil && ip.IsLoopback()
+	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
 // ExposedLoginHint is the fix for a configuration for which [Config.ExposesLogin] is true.

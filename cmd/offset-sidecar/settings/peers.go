@@ -97,11 +97,13 @@ func (p *PeersConfig) readToken() error {
 	if p.Token != "" {
 		return fmt.Errorf("--join-token and --join-token-file are mutually exclusive")
 	}
+
 	content, err := readSecretFile("--join-token-file", p.TokenFile)
 	if err != nil {
 		return err
 	}
-	if p.Token = strings.TrimSpace(string(content)); p.Token == "" {
+	p.Token = strings.TrimSpace(string(content))
+	if p.Token == "" {
 		return fmt.Errorf("--join-token-file %s is empty", p.TokenFile)
 	}
 	return nil
@@ -116,17 +118,21 @@ func (p *PeersConfig) readKeyring() (keys [][]byte, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for n, line := range strings.Split(string(content), "\n") {
-		if line = strings.TrimSpace(line); line == "" {
+		line = strings.TrimSpace(line)
+		if line == "" {
 			continue
 		}
 		key, err := base64.StdEncoding.DecodeString(line)
-		if err != nil || len(key) != 16 && len(key) != 24 && len(key) != 32 {
+		hasAESLength := len(key) == 16 || len(key) == 24 || len(key) == 32
+		if err != nil || !hasAESLength {
 			return nil, fmt.Errorf("--gossip-key-file %s: line %d is not 16, 24 or 32 bytes in base64; "+
 				"generate a key with 'openssl rand -base64 32'", p.GossipKeyFile, n+1)
 		}
 		keys = append(keys, key)
 	}
+
 	if len(keys) == 0 {
 		return nil, fmt.Errorf("--gossip-key-file %s has no key; generate one with 'openssl rand -base64 32'",
 			p.GossipKeyFile)
@@ -192,9 +198,11 @@ func (c *Config) validateClient() error {
 // because a cluster of only clients could never start.
 func (c *Config) FallBackToClientRole(logger *slog.Logger) {
 	p := &c.Peers
-	if len(p.Join) == 0 || p.BootstrapExpect > 0 || p.Arbiter || c.IsSet("data-dir") || c.IsSet("role") {
+	mayBootstrap := len(p.Join) == 0 || p.BootstrapExpect > 0 || p.Arbiter
+	if mayBootstrap || c.IsSet("data-dir") || c.IsSet("role") {
 		return
 	}
+
 	if err := CheckWritable(c.DataDir); err != nil {
 		logger.Warn("data directory is not writable, falling back to --role client", "err", err,
 			"hint", "a client cannot replace a lost voter; set --data-dir to a writable directory")

@@ -139,7 +139,8 @@ var All = []Setting{
 	{Name: "namespace", Arg: "NAME", excludedFrom: []string{"dev"},
 		Usage: "Kubernetes namespace; sidecar clusters in different namespaces may have the same --cluster",
 		set: func(c *Config, v string) error {
-			if c.Namespace = v; v != "" && !clusterName.MatchString(v) {
+			c.Namespace = v
+			if v != "" && !clusterName.MatchString(v) {
 				return errInvalidName
 			}
 			return nil
@@ -157,7 +158,8 @@ var All = []Setting{
 	{Name: "bootstrap-arbiter", Common: true, Arg: "upstream", excludedFrom: []string{"dev"},
 		Usage: "with --join, use a topic in the upstream cluster to elect the sidecar that bootstraps a new cluster",
 		set: func(c *Config, v string) error {
-			if c.Peers.Arbiter = v != ""; !c.Peers.Arbiter {
+			c.Peers.Arbiter = v != ""
+			if !c.Peers.Arbiter {
 				return nil
 			}
 			return OneOf(v, "upstream")
@@ -293,7 +295,8 @@ var All = []Setting{
 		Usage: "target delay for writing committed offsets to the upstream cluster; " +
 			"auto is 250ms, and up to 5s under load",
 		set: func(c *Config, v string) error {
-			if c.Mirror.Promptly = v == "auto"; c.Mirror.Promptly {
+			c.Mirror.Promptly = v == "auto"
+			if c.Mirror.Promptly {
 				v = "5s"
 			}
 			return ParseDuration(&c.Mirror.Every, v, 10*time.Millisecond, time.Hour)
@@ -455,7 +458,8 @@ var trueWords, falseWords = []string{"true", "yes", "on", "1"}, []string{"false"
 
 func parseBool(to *bool, v string) error {
 	v = strings.ToLower(v)
-	if *to = slices.Contains(trueWords, v); !*to && !slices.Contains(falseWords, v) {
+	*to = slices.Contains(trueWords, v)
+	if !*to && !slices.Contains(falseWords, v) {
 		return fmt.Errorf("must be true or false")
 	}
 	return nil
@@ -514,11 +518,14 @@ func parseSize(to *int64, v string, low, high int64) error {
 			digits, unit = d, u
 		}
 	}
+
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || n < 0 || n > high {
 		return fmt.Errorf("is not a size such as 1048576, 64KiB or 100MiB (at most %d bytes)", high)
 	}
-	if *to = n * unit; *to < low || *to > high {
+
+	*to = n * unit
+	if *to < low || *to > high {
 		return fmt.Errorf("must be between %d and %d bytes", low, high)
 	}
 	return nil
@@ -629,7 +636,9 @@ func parseJoinAddrs(to *[]string, v string) error {
 	for _, addr := range strings.Split(v, ",") {
 		addr = strings.TrimSpace(addr)
 		bare := strings.TrimSuffix(strings.TrimPrefix(addr, "["), "]")
-		if ip := net.ParseIP(bare); ip != nil || addr != "" && !strings.Contains(addr, ":") {
+		isBareIP := net.ParseIP(bare) != nil
+		isBareName := addr != "" && !strings.Contains(addr, ":")
+		if isBareIP || isBareName {
 			_, port, _ := net.SplitHostPort(defaultGossip)
 			addr = net.JoinHostPort(bare, port)
 		}
@@ -640,7 +649,8 @@ func parseJoinAddrs(to *[]string, v string) error {
 
 // parseTag parses a zone, machine or revision name. It must be short, because a sidecar's gossip tags share 512 bytes.
 func parseTag(to *string, v string) error {
-	if *to = v; len(v) > 63 || strings.ContainsFunc(v, unicode.IsControl) {
+	*to = v
+	if len(v) > 63 || strings.ContainsFunc(v, unicode.IsControl) {
 		return fmt.Errorf("must be at most 63 bytes, without control characters")
 	}
 	return nil
@@ -674,7 +684,8 @@ func parseListenAddr(to *string, v string, mayBeOff bool) error {
 
 // parseHost parses a host name or IP address to advertise. Kafka's strings allow 32,767 bytes, but DNS names only 253.
 func parseHost(to *string, v string) error {
-	if v != "" && net.ParseIP(v) == nil && !hostName.MatchString(v) || utf8.RuneCountInString(v) > 253 {
+	wellFormed := v == "" || net.ParseIP(v) != nil || hostName.MatchString(v)
+	if !wellFormed || utf8.RuneCountInString(v) > 253 {
 		return fmt.Errorf("must be a host name or an IP address, without a port")
 	}
 	*to = v

@@ -40,7 +40,8 @@ var markdownFence = regexp.MustCompile("^\\s*(```|~~~)")
 // checkFences reports a Markdown code fence. An indented one may be part of a block scalar, so it counts only if the
 // file does not parse with it and does without.
 func checkFences(lines []string) error {
-	first, without := -1, slices.Clone(lines)
+	first := -1
+	without := slices.Clone(lines)
 	for i, line := range lines {
 		if !markdownFence.MatchString(line) {
 			continue
@@ -48,10 +49,12 @@ func checkFences(lines []string) error {
 		if line[0] == '`' || line[0] == '~' {
 			return fenceError(i)
 		}
-		if without[i] = ""; first < 0 {
+		without[i] = ""
+		if first < 0 {
 			first = i
 		}
 	}
+
 	if first >= 0 && outline(lines) == nil && outline(without) != nil {
 		return fenceError(first)
 	}
@@ -84,10 +87,12 @@ func checkSpaces(lines []string) error {
 	if slices.Equal(plain, lines) {
 		return nil
 	}
+
 	intended := outline(plain)
 	if intended == nil || slices.Equal(intended, outline(lines)) {
 		return nil
 	}
+
 	for i, line := range lines {
 		for at, r := range line {
 			if toPlainSpace(r) == r {
@@ -95,7 +100,8 @@ func checkSpaces(lines []string) error {
 			}
 			// Restore the unusual spaces one at a time, until one makes a difference.
 			end := at + utf8.RuneLen(r)
-			if plain[i] = line[:end] + strings.Map(toPlainSpace, line[end:]); !slices.Equal(intended, outline(plain)) {
+			plain[i] = line[:end] + strings.Map(toPlainSpace, line[end:])
+			if !slices.Equal(intended, outline(plain)) {
 				return spaceError(i+1, utf8.RuneCountInString(line[:end]), r)
 			}
 		}

@@ -74,17 +74,23 @@ func translateHabits(app *cli.App, line []string) ([]string, error) {
 	if len(line) < 2 || t.groups == nil {
 		return line, nil
 	}
-	prefix, words := []string{line[0], "groups"}, line[1:]
+
+	prefix := []string{line[0], "groups"}
+	words := line[1:]
 	if first := app.Command(words[0]); first == t.groups {
 		words = words[1:]
 	} else if first != nil && findFlag(first, "bootstrap") != nil { // adopt or handover
-		prefix, words, t.command = line[:1], words[1:], first
+		prefix = line[:1]
+		words = words[1:]
+		t.command = first
 	} else if first != nil {
 		return line, nil
 	}
+
 	for len(words) > 0 {
 		words = t.next(words)
 	}
+
 	switch {
 	case len(t.used) == 0 || t.command == nil:
 		return line, nil
@@ -137,15 +143,22 @@ func (t *translation) next(words []string) []string {
 
 func (t *translation) nextFlag(word string, rest []string) []string {
 	name, value, hasValue := strings.Cut(word, "=")
-	typed, own := []string{word}, findFlag(cmp.Or(t.command, t.groups.Command("undo")), name)
+	typed := []string{word}
+	own := findFlag(cmp.Or(t.command, t.groups.Command("undo")), name)
 	withValue, takesValue := habits[name+" VALUE"]
-	if (takesValue || own != nil && own.TakesValue()) && !hasValue {
+
+	needsValue := takesValue || (own != nil && own.TakesValue())
+	if needsValue && !hasValue {
 		if len(rest) == 0 { // the parser reports it, unless an argument follows
-			t.flags, t.args = append(t.flags, word), nil
+			t.flags = append(t.flags, word)
+			t.args = nil
 			return nil
 		}
-		value, typed, rest = rest[0], append(typed, rest[0]), rest[1:]
+		value = rest[0]
+		typed = append(typed, rest[0])
+		rest = rest[1:]
 	}
+
 	if len(rest) > 0 && splitTime.MatchString(name+" "+value+" "+rest[0]) {
 		t.apply(name, habit{ours: name + " VALUE", accepted: true}, value+" "+rest[0])
 		return rest[1:]
@@ -161,12 +174,15 @@ func (t *translation) nextFlag(word string, rest []string) []string {
 }
 
 func (t *translation) apply(word string, h habit, value string) {
-	if t.used = append(t.used, word); !h.accepted {
+	t.used = append(t.used, word)
+	if !h.accepted {
 		t.rejected = cmp.Or(t.rejected, word)
 	}
 	if h.command != "" && !t.targetChosen {
-		t.command, t.targetChosen = t.groups.Command(h.command), value != ""
+		t.command = t.groups.Command(h.command)
+		t.targetChosen = value != ""
 	}
+
 	switch flag, pattern, _ := strings.Cut(h.ours, " "); {
 	case h.ours == "VALUE" && h.command == "import":
 		t.args = slices.Insert(t.args, 0, value)
