@@ -18,7 +18,7 @@ import (
 // closeTimeout limits Close. Raft cannot be stopped during a write, which can block forever on a failed disk.
 const closeTimeout = 15 * time.Second
 
-// ErrCloseHangs is returned by Close when it times out, wrapped in an error that names the stuck step. Whatever is
+// ErrCloseHangs is returned by Close when it times out, wrapped in an error that names the hung step. Whatever is
 // still running stops only when the process exits, as in a crash.
 var ErrCloseHangs = errors.New("timed out; all acknowledged writes are already on disk")
 

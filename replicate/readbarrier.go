@@ -24,7 +24,7 @@ type readBarriers struct {
 	id             raft.ServerID
 	leadership     func() (term uint64, leading bool)
 	configuration  func() raft.Configuration // latest, committed or not
-	writeHung      func() bool               // reports whether the local log write is stuck
+	writeHung      func() bool               // reports whether the local log write is hung
 	sendHeartbeats func(term uint64)         // sends heartbeats immediately
 
 	lastStamp    atomic.Uint64 // stamp of the newest barrier
@@ -197,7 +197,7 @@ func (b *readBarriers) endTerm(term uint64) {
 }
 
 // checkStalled resolves barriers that no response will resolve. It fails them if the leader has resigned for lack of a
-// quorum, or if the local log write is stuck, in which case another leader is being elected. It completes them if
+// quorum, or if the local log write is hung, in which case another leader is being elected. It completes them if
 // removing an unresponsive voter has left a quorum among the rest.
 func (b *readBarriers) checkStalled() {
 	term, leading := b.leadership()

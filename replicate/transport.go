@@ -19,7 +19,7 @@ const raftProtocol = raft.ProtocolVersionMax
 // transport wraps a raft transport, whose local address must be the node ID. It adds what hashicorp/raft does not
 // offer:
 //   - It observes responses to learn each replica's match index (insyncSet) and to confirm leadership (readBarriers).
-//   - It sends nothing while the local log write is stuck (watchedLog).
+//   - It sends nothing while the local log write is hung (watchedLog).
 //   - It can inject RPCs into the local raft instance (campaign).
 //   - It keeps elections possible during a change of voters (voterchange.go).
 //   - It disables pipelining and the heartbeat fast path.
@@ -64,7 +64,7 @@ var (
 
 // errHung is returned instead of sending when a local log write has exceeded hungWriteTimeout or the replica is
 // shutting down.
-var errHung = errors.New("local raft log write is stuck, or the sidecar is shutting down")
+var errHung = errors.New("local raft log write is hung, or the sidecar is shutting down")
 
 // errLoading is returned by a node that declines to campaign because it is loading or leaving. Its text is a wire constant:
 // raft's transport carries only the text, and older peers compare it.
@@ -104,7 +104,7 @@ func (t *transport) spawn(f func()) {
 	}
 }
 
-// watchLog wraps the log store so that the transport learns of appends, configuration changes and stuck writes. Call it
+// watchLog wraps the log store so that the transport learns of appends, configuration changes and hung writes. Call it
 // before starting raft, and give raft the result.
 func (t *transport) watchLog(log raft.LogStore) raft.LogStore {
 	t.log = &watchedLog{LogStore: log, insync: t.insync, tracer: t.tracer, clockBase: time.Now()}
@@ -145,7 +145,7 @@ func (t *transport) lastIndex() uint64 {
 	return noIndex
 }
 
-// writeHung reports whether this node must stop leading because its log write is stuck or it is shutting down.
+// writeHung reports whether this node must stop leading because its log write is hung or it is shutting down.
 func (t *transport) writeHung() bool {
 	if t.stopping.Load() {
 		return true

@@ -12,7 +12,7 @@ import (
 const hungWriteTimeout = time.Second
 
 // watchedLog wraps the raft log store to observe writes. Raft sends heartbeats from separate goroutines, so a leader
-// with a stuck disk would otherwise lead forever. The transport checks hung before it sends anything.
+// with a hung disk would otherwise lead forever. The transport checks hung before it sends anything.
 type watchedLog struct {
 	raft.LogStore
 	insync      *insyncSet
@@ -69,8 +69,8 @@ func (l *watchedLog) hung() bool {
 	return since != 0 && time.Since(l.clockBase)-time.Duration(since) > hungWriteTimeout
 }
 
-// transferOnHungWrite asks another voter to take over, once per stuck write. Raft cannot transfer leadership itself,
-// because its main goroutine is the one that is stuck. Without this, the others would wait for their election timeouts.
+// transferOnHungWrite asks another voter to campaign, once per hung write. Raft cannot transfer leadership itself,
+// because its main goroutine is the one that is hung. Without this, the others would wait for their election timeouts.
 func (t *transport) transferOnHungWrite() {
 	since := t.log.writeStart.Load()
 	old := t.log.transferredWriteStart.Load()

@@ -387,7 +387,7 @@ func (p *Port) selectHandler(h hello, own Identity) (Handler, *rejection) {
 }
 
 // respondToHello sends the hello response. It omits our IDs if the peer has the wrong cluster name.
-func respondToHello(own Identity, refused *rejection, reply func([]byte) error) error {
+func respondToHello(own Identity, refused *rejection, send func([]byte) error) error {
 	resp := helloResponse{version: helloVersion}
 	if refused != nil {
 		resp.code, resp.message = refused.code, refused.message
@@ -400,7 +400,7 @@ func respondToHello(own Identity, refused *rejection, reply func([]byte) error) 
 	if err != nil {
 		return err
 	}
-	return reply(encoded)
+	return send(encoded)
 }
 
 // reportRejected counts and logs a failed handshake.

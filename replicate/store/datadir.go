@@ -238,14 +238,14 @@ func (s *Store) checkDatabase() error {
 		return nil
 	}
 	err := badgerdb.Verify(s.dir.databasePath(), s.dir.watermark.version, s.dir.watermark.manifest, s.log)
-	var corrupt *badgerdb.CorruptError
-	if errors.As(err, &corrupt) {
+	var fileErr *badgerdb.DamagedFileError
+	if errors.As(err, &fileErr) {
 		damaged := &DamagedError{Dir: s.opt.Dir,
-			Reason: "file " + filepath.Join(databaseName, corrupt.File) + " " + corrupt.Problem}
+			Reason: "file " + filepath.Join(databaseName, fileErr.File) + " " + fileErr.Problem}
 		switch {
-		case corrupt.OrphanTable != "":
-			damaged.removableFiles = filepath.Join(databaseName, corrupt.OrphanTable)
-		case corrupt.TailLost:
+		case fileErr.OrphanTable != "":
+			damaged.removableFiles = filepath.Join(databaseName, fileErr.OrphanTable)
+		case fileErr.TailLost:
 			damaged.removableFiles = watermarkName
 		}
 		return damaged

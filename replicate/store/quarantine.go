@@ -37,7 +37,7 @@ func (f *dataDir) quarantine(now time.Time) (string, error) {
 		f.watermark.close()
 		f.watermark = nil
 	}
-	// Delete the oldest quarantines, so that a disk that keeps corrupting data does not fill up.
+	// Delete the oldest quarantines, so that a disk that keeps damaging data does not fill up.
 	older, err := filepath.Glob(f.path(quarantinePrefix + "*"))
 	if err != nil {
 		return "", err

@@ -8,7 +8,7 @@
 // # Verifying files before open
 //
 // Badger silently drops the rest of a write-ahead log (WAL) after one flipped bit, accepts a truncated MANIFEST and
-// deletes the tables that it no longer lists, and calls log.Fatal on some corrupt tables. It also modifies its files
+// deletes the tables that it no longer lists, and calls log.Fatal on some damaged tables. It also modifies its files
 // while opening them, so the loss cannot be assessed afterwards. [Verify] therefore parses every file first, which
 // requires knowing their formats. [RemoveEmptyLogs] deletes the empty files that a crash can leave and that badger
 // refuses to open.

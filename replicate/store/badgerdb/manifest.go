@@ -100,7 +100,7 @@ func (d *verifier) checkManifest(required bool) error {
 	b, err := os.ReadFile(filepath.Join(d.dir, ManifestName))
 	if errors.Is(err, fs.ErrNotExist) {
 		if required {
-			return corrupt(ManifestName, "is missing")
+			return damagedFile(ManifestName, "is missing")
 		}
 		return nil
 	}
@@ -108,10 +108,11 @@ func (d *verifier) checkManifest(required bool) error {
 		return err
 	}
 	if d.manifest, err = readManifest(b); err != nil {
-		return corrupt(ManifestName, "%v", err)
+		return damagedFile(ManifestName, "%v", err)
 	}
 	if acked := d.ackedManifest; acked.Size > int64(d.manifest.validBytes) && acked.Head == firstRecordHeader(b) {
-		return corrupt(ManifestName, "ends at byte %d, but previously had %d bytes", d.manifest.validBytes, acked.Size)
+		return damagedFile(ManifestName, "ends at byte %d, but previously had %d bytes",
+			d.manifest.validBytes, acked.Size)
 	}
 	return nil
 }
@@ -146,7 +147,7 @@ func (d *verifier) checkOrphanTables(names []string) error {
 		}
 
 		// A power loss under --fsync never can also cause this, if the table reached the disk and the log did not.
-		return &CorruptError{File: ManifestName, OrphanTable: name, Problem: fmt.Sprintf(
+		return &DamagedFileError{File: ManifestName, OrphanTable: name, Problem: fmt.Sprintf(
 			"does not list %s, which has the only copy of transactions up to %d: "+
 				"it is truncated or damaged from byte %d, or the machine lost power with --fsync never",
 			name, version, d.manifest.validBytes)}

@@ -38,8 +38,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// CorruptError reports a database file that is unreadable or lacks committed data.
-type CorruptError struct {
+// DamagedFileError reports a database file that is unreadable or lacks committed data.
+type DamagedFileError struct {
 	File    string // name within the database directory
 	Problem string // completes a sentence that starts with the file's name
 
@@ -50,15 +50,15 @@ type CorruptError struct {
 	TailLost bool
 }
 
-func (e *CorruptError) Error() string { return "file " + e.File + " " + e.Problem }
+func (e *DamagedFileError) Error() string { return "file " + e.File + " " + e.Problem }
 
-func corrupt(name, format string, args ...any) error {
-	return &CorruptError{File: name, Problem: fmt.Sprintf(format, args...)}
+func damagedFile(name, format string, args ...any) error {
+	return &DamagedFileError{File: name, Problem: fmt.Sprintf(format, args...)}
 }
 
-// Verify reads every file of the closed database in dir, and returns a *CorruptError if badger would fail to open it or
-// would silently drop data. The database must contain all transactions up to version, and its MANIFEST must be at least
-// as long as manifest says; zero values turn these checks off. A missing directory is not an error.
+// Verify reads every file of the closed database in dir, and returns a *DamagedFileError if badger would fail to open
+// it or would silently drop data. The database must contain all transactions up to version, and its MANIFEST must be at
+// least as long as manifest says; zero values turn these checks off. A missing directory is not an error.
 //
 // Verify repairs only what loses no data: it deletes damaged files that badger recreates, and truncates a torn record
 // at the end of the MANIFEST.
@@ -180,14 +180,14 @@ func (d *verifier) checkTable(id uint64) error {
 	name := tableName(id)
 	b, err := os.ReadFile(filepath.Join(d.dir, name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return corrupt(name, "is missing")
+		return damagedFile(name, "is missing")
 	}
 	if err != nil {
 		return err
 	}
 	version, err := verifyTable(b)
 	if err != nil {
-		return corrupt(name, "(%d bytes): %v", len(b), err)
+		return damagedFile(name, "(%d bytes): %v", len(b), err)
 	}
 	d.maxVersion = max(d.maxVersion, version)
 	return nil
@@ -207,7 +207,7 @@ func (d *verifier) checkLogs(names []string) error {
 	for _, name := range names {
 		n, err := strconv.Atoi(strings.TrimSuffix(name, WALSuffix))
 		if err != nil {
-			return corrupt(name, "is not a database file; move it out of the directory")
+			return damagedFile(name, "is not a database file; move it out of the directory")
 		}
 		numbers[name] = n
 	}
@@ -223,7 +223,7 @@ func (d *verifier) checkLogs(names []string) error {
 			return err
 		}
 		if len(b) >= LogHeaderBytes && !allZero(b[:8]) {
-			return corrupt(name, "has a damaged header")
+			return damagedFile(name, "has a damaged header")
 		}
 		w := scanWAL(b)
 
@@ -248,14 +248,14 @@ func (d *verifier) checkLogs(names []string) error {
 			continue
 		}
 		if newest != nil && w.firstVersion > newest.version+1 {
-			return corrupt(newest.file, "is damaged at byte %d: transactions %d to %d are missing",
+			return damagedFile(newest.file, "is damaged at byte %d: transactions %d to %d are missing",
 				newest.offset, newest.version+1, w.firstVersion-1)
 		}
 		newest = &walPosition{version: w.lastVersion, file: name, offset: w.validBytes}
 	}
 
 	if newest != nil && newest.version < d.ackedVersion {
-		return &CorruptError{File: newest.file, TailLost: true, Problem: fmt.Sprintf(
+		return &DamagedFileError{File: newest.file, TailLost: true, Problem: fmt.Sprintf(
 			"ends at byte %d with transaction %d, but everything up to %d was acknowledged",
 			newest.offset, newest.version, d.ackedVersion)}
 	}
