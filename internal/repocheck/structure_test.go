@@ -28,7 +28,14 @@ const module = "github.com/offset-sidecar/offset-sidecar"
 const stateMachines = "./coordinator/group ./coordinator/ownership ./proxy/acl"
 
 // prohibitions lists direct imports that would break the architecture. The patterns are those of the go command.
-var prohibitions = []struct{ rule, packages, except, imports string }{
+// except exempts some of the packages, and allowed some of the imports.
+var prohibitions = []struct{ rule, packages, except, imports, allowed string }{
+	{
+		rule:     "internal is the lowest layer",
+		packages: "./internal/...",
+		imports:  "./...",
+		allowed:  "./internal/...",
+	},
 	{
 		rule:     "state machines have no I/O, locks or randomness",
 		packages: stateMachines,
@@ -129,7 +136,8 @@ func TestImportsFollowTheArchitecture(t *testing.T) {
 			for _, spec := range file.Imports {
 				at := set.Position(spec.Pos())
 				imported := strings.Replace(strings.Trim(spec.Path.Value, `"`), module, ".", 1)
-				if matches(p.imports, imported) && !matches(p.except, "./"+filepath.Dir(at.Filename)) {
+				isExempt := matches(p.except, "./"+filepath.Dir(at.Filename)) || matches(p.allowed, imported)
+				if matches(p.imports, imported) && !isExempt {
 					t.Errorf("%s: imports %s, but %s", at, imported, p.rule)
 				}
 			}

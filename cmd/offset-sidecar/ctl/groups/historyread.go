@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 )
 
 // historyReader reads the commits that 'groups history' shows.

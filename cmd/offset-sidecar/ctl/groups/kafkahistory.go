@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
@@ -13,7 +14,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 )
 
 // This file merges Kafka's history into a plan. Where the two histories disagree, a lower offset only repeats records,

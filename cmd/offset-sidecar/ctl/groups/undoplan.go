@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 

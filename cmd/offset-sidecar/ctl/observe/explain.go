@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kadm"

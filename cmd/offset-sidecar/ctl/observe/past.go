@@ -7,9 +7,9 @@ import (
 	"sort"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 )
 
 // past steps through a group's timeline, and returns what a scan would have seen at each time.

@@ -7,10 +7,10 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
