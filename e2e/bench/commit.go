@@ -14,6 +14,8 @@ import (
 // commitRounds is how many times two candidates alternate, so that both see the same machine conditions.
 const commitRounds = 7
 
+const maxWarmUpRounds = 200
+
 // commit compares one broker with one sidecar. The sidecar syncs each commit to disk, and Kafka does not.
 func (b *bench) commit() error {
 	if err := b.warmUp(); err != nil {
@@ -62,25 +64,35 @@ func (b *bench) replicated() error {
 	return nil
 }
 
-// warmUp commits to the brokers until their JIT compilers have brought no gain for five rounds.
+// warmUp commits to the brokers until their JIT compilers use less than a tenth of a core in a round. The rate of
+// commits does not show that: it can stay level for minutes while the compilers compete with the load.
 func (b *bench) warmUp() error {
 	if err := b.createTopic("committed", 1); err != nil {
 		return err
 	}
-	best := 0
-	for roundsWithoutGain := 0; roundsWithoutGain < 5; {
+	for range maxWarmUpRounds {
+		before := b.compileTime()
 		commits, err := runCommitters(b.kafka.Addrs(), 64, b.duration)
 		if err != nil {
 			return err
 		}
-		roundsWithoutGain++
-		if len(commits) > best+best/20 {
-			best = len(commits)
-			roundsWithoutGain = 0
-			log.Printf("warming up Kafka: %.0f commits/s", float64(best)/b.duration.Seconds())
+		cores := (b.compileTime() - before).Seconds() / b.duration.Seconds()
+
+		rate := float64(len(commits)) / b.duration.Seconds()
+		log.Printf("warming up Kafka: %.0f commits/s, compiling with %.2f cores", rate, cores)
+		if cores < 0.1 {
+			return nil
 		}
 	}
-	return nil
+	return fmt.Errorf("the brokers are still compiling after %d rounds: raise -time", maxWarmUpRounds)
+}
+
+// compileTime returns the CPU time that the brokers' JIT compilers have used.
+func (b *bench) compileTime() (sum time.Duration) {
+	for _, broker := range b.kafka.Brokers {
+		sum += threadTime(broker.Cmd.Process.Pid, "CompilerThre") // Linux truncates the names of threads.
+	}
+	return sum
 }
 
 // candidate is one side of a comparison.

@@ -33,19 +33,28 @@ func statusMB(pid int, name string) (float64, error) {
 }
 
 // cpuTime returns the CPU time that a process's threads have used. Unlike /proc/PID/stat, it is exact.
-func cpuTime(pid int) (sum time.Duration, err error) {
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	for _, path := range threads {
-		var used time.Duration
-		if stat, err := os.ReadFile(path); err == nil { // the thread may have exited
-			_, _ = fmt.Sscan(string(stat), &used)
-		}
-		sum += used
-	}
+func cpuTime(pid int) (time.Duration, error) {
+	sum := threadTime(pid, "")
 	if sum == 0 {
 		return 0, fmt.Errorf("no schedstat of process %d", pid)
 	}
 	return sum, nil
+}
+
+// threadTime returns the CPU time of a process's threads whose names contain name. It skips threads that have exited.
+func threadTime(pid int, name string) (sum time.Duration) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
+	for _, thread := range threads {
+		comm, _ := os.ReadFile(filepath.Join(thread, "comm"))
+		if !strings.Contains(string(comm), name) {
+			continue
+		}
+		stat, _ := os.ReadFile(filepath.Join(thread, "schedstat"))
+		var used time.Duration
+		_, _ = fmt.Sscan(string(stat), &used)
+		sum += used
+	}
+	return sum
 }
 
 // watchCPU returns a function that reports how much CPU time some processes have used since this call.
