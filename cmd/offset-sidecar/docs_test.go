@@ -185,27 +185,13 @@ func commandSections(commands []commandDoc) string {
 	return page.String() + strings.Join(shared, "")
 }
 
-// The README's table of common settings must match the help word for word.
-func TestReadmeShowsTheCommonSettings(t *testing.T) {
+func TestReadmeShowsWhatDevPrints(t *testing.T) {
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var want, shown []string
-	for i := range settings.All {
-		if settings.All[i].Common {
-			want = append(want, settingRow(&settings.All[i]))
-		}
-	}
-	for line := range strings.Lines(string(readme)) {
-		if strings.HasPrefix(line, "| `--") {
-			shown = append(shown, strings.TrimSpace(line))
-		}
-	}
-	if got, want := strings.Join(shown, "\n"), strings.Join(want, "\n"); got != want {
-		t.Errorf("README.md has\n%s\nwant\n%s", got, want)
-	}
-	if first, _, _ := strings.Cut(devBanner, "Kafka command-line tools"); !strings.Contains(string(readme), strings.Split(strings.TrimSpace(first), "\n")[0]) {
+	firstLine, _, _ := strings.Cut(strings.TrimSpace(devBanner), "\n")
+	if !strings.Contains(string(readme), firstLine) {
 		t.Error("README.md does not show the first line that dev prints")
 	}
 }

@@ -27,7 +27,7 @@ const (
 	securedAdmin   = "10.244.0.1:9192"     // plaintext, for the test itself
 )
 
-// A user runs the README's command on a running application, and from then on only the commands that it prints.
+// A user runs the guide's command on a running application, and from then on only the commands that it prints.
 func TestManifestLeadsThroughSecuredKafka(t *testing.T) {
 	kafka := startSecuredKafka(t)
 	for name, trust := range map[string]string{

@@ -31,7 +31,7 @@ type Setting struct {
 	secret      bool
 	Arg         string // placeholder in the help
 	Usage       string
-	Common      bool              // listed first in the help, and in the README
+	Common      bool              // listed first in the help
 	ClientUsage string            // replaces Usage in subcommands that query a running sidecar
 	EmptyMeans  map[string]string // describes an empty default, by subcommand
 	set         func(c *Config, value string) error
