@@ -120,6 +120,8 @@ func (c *conn) sendToAny(h wire.RequestHeader, r *route, s slot, frame []byte) e
 	s.retainedBytes = max(s.retainedBytes, len(frame))
 	s.maxWait = adminTimeout(h, frame[4:])
 
+	// The proxy advertises Metadata v12 even if brokers stop at v11 (byname.go). Only v12 may be sent as v11, because
+	// their responses have the same encoding. downgradeMetadata checks the request's type, but not its version.
 	mayAskByID := h.APIKey == keyMetadata && h.APIVersion == firstMetadataByID
 	if mayAskByID && c.proxy.table.versionInfo(anyNode).noLookupByID {
 		downgraded, err := c.downgradeMetadata(h, frame)

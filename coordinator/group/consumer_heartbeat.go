@@ -145,7 +145,8 @@ func (g *consumerGroup) handleHeartbeat(
 			return rejected
 		}
 
-		// A group is created or upgraded only once its first KIP-848 member has been accepted.
+		// A group is created or upgraded only once its first KIP-848 member has been accepted. install must not run
+	// twice, because it takes any running group for a classic one.
 		if !g.isInstalled() {
 			g.install(s, hb.Group)
 		}

@@ -220,6 +220,8 @@ func (c *control) writeSeeks(s *State, isRevoked func(Partition) bool) {
 		s.addMoves(c.group.id, written)
 		c.markChanged(s)
 	}
+	// While seeks remain, a classic member that joins with one of their partitions must still become a holder.
+	// noteJoin ignores joins once the revocation is finished.
 	if !c.isRevoking() {
 		c.revocation.finish()
 	}

@@ -73,6 +73,7 @@ func (l *Local) isScopedNewcomer() bool { return l.Scope() != "" && l.KnownClust
 
 // Offsets implements Environment. The replica does not record missing ACLs, so it asks Kafka.
 func (l *Local) Offsets(ctx context.Context) (Offsets, ownership.Denials) {
+	// A sidecar that was removed from the raft configuration still has its old data, which must not count.
 	if !l.HasReplica() {
 		return NoOffsets, nil
 	}

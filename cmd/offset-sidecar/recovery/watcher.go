@@ -196,6 +196,7 @@ func onlyWaitsForPeers(v View) bool {
 
 // watchLeaseDuring keeps reading the lease while work runs, so that slow work leaves the replica in sync.
 func (w *watch) watchLeaseDuring(ctx context.Context, work func()) {
+	// This only saves requests: a replica that is not in sync has nothing to lose from a gap between two reads.
 	if !w.sync.inSync {
 		work()
 		return

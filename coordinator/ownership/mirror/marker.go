@@ -207,6 +207,7 @@ func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
 // the ACLs for the marker do not keep their lease either, so in that case it returns [ErrLeaseDenied].
 func (m *Mirror) Lease(ctx context.Context) (Marker, error) {
 	marker, err := m.findMarker(ctx)
+	// This error only adds which ACLs to grant, which is no help without a login.
 	if api.IsDenied(err) && !api.NeedsLogin(err) {
 		return marker, leaseDenied(marker.Group)
 	}
