@@ -23,7 +23,7 @@ const (
 
 	// reportAfter is how long Reads must keep failing before that is logged.
 	reportAfter = RejectionTimeout / 2
-	// troubleAfter is how many rejections in a row are tolerated before they are reported.
+	// troubleAfter is how many failures in a row are tolerated before a rejection is reported.
 	troubleAfter = 4
 	// forgetAfter is how long an obstacle is still reported after the group's last request.
 	forgetAfter = time.Hour

@@ -29,7 +29,7 @@ type retry struct {
 	err      error
 }
 
-// noteFailure adds a failed action to the backoff. A failure after a long pause starts a new series.
+// noteFailure adds a failed action to the backoff. After a long pause, since restarts, but the count continues.
 func (r *retry) noteFailure(a *Action, err error, now time.Time) {
 	if !r.isRecent(now) {
 		r.since = later(a.startedAt, a.waitingSince)
