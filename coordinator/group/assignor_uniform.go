@@ -201,7 +201,7 @@ func (a *assignment) findDonors(t *topicAssignment, load []int) (donors []*donor
 
 		d := byMember[owner]
 		if d == nil {
-			d = &donor{member: owner, searched: map[string]int{}}
+			d = &donor{member: owner}
 			byMember[owner] = d
 			donors = append(donors, d)
 		}
@@ -219,6 +219,9 @@ func (d *donor) give(rack string, isLocal func(partition int) bool) int {
 		chosen = min(d.searched[rack], last)
 		for chosen < last && !isLocal(d.partitions[chosen]) {
 			chosen++
+		}
+		if d.searched == nil {
+			d.searched = map[string]int{}
 		}
 		d.searched[rack] = chosen
 	}
