@@ -146,7 +146,7 @@ func (g *consumerGroup) handleHeartbeat(
 		}
 
 		// A group is created or upgraded only once its first KIP-848 member has been accepted. install must not run
-	// twice, because it takes any running group for a classic one.
+		// twice, because it takes any running group for a classic one.
 		if !g.isInstalled() {
 			g.install(s, hb.Group)
 		}
