@@ -212,6 +212,7 @@ func decodeTopic(name string, value []byte) (*groupTopic, bool) {
 func (s *State) loadConsumer(entry *group) {
 	g := decodeConsumerGroup(entry)
 	g.start(s, entry)
+	// An empty group's assignmentEpoch lags, so it would count as assigning, and report a rebalance at every load.
 	if len(g.byID) == 0 {
 		return
 	}

@@ -229,6 +229,7 @@ func (m *Machine) Tick(now time.Time) {
 // has no output.
 func (m *Machine) Observe(now time.Time, records []group.Record) {
 	m.now = now
+	// An inactive Machine cannot track a group, because its maps are nil. A disabled one has nothing to mirror.
 	if m.lifecycle == inactive || !m.cfg.Enabled() {
 		return
 	}

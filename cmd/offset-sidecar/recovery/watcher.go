@@ -223,6 +223,8 @@ func (w *watch) watchLeaseDuring(ctx context.Context, work func()) {
 // here: gossip forgets them, and so does a sidecar whose data directory is quarantined.
 func (w *watch) refreshState() State {
 	state := w.env.State()
+	// Without recovery, a sidecar that was never a member must count as new again once gossip has forgotten the
+	// cluster. Otherwise it could never bootstrap; see State.isNew.
 	if !w.Config.Recover {
 		return state
 	}
