@@ -256,11 +256,8 @@ func (c *conn) fillResponse(up *upstreamConn, n int, timeout time.Duration) erro
 		return nil
 	}
 
-	// A request on its own has had the broker's attention since it was sent. One of several may have waited its turn.
+	// The timeout counts from now, because the request may have waited its turn behind others.
 	progressAt := time.Now()
-	if up.outstanding.Load() == 1 {
-		progressAt = up.lastSentAt()
-	}
 
 	// Progress is only looked for when the deadline has passed, so that most responses cost a single deadline.
 	up.setReadTimeout(timeout)
