@@ -7,10 +7,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-func TestResolveFollowsRuleFour(t *testing.T) {
+func TestResolveFollowsTheManual(t *testing.T) {
 	for name, c := range map[string]struct{ stored, sent, local, upstream, want int64 }{
 		"only a local commit":                {40, 40, 50, 40, 50},
 		"only a local rewind":                {40, 40, 10, 40, 10},
+		"a local rewind after a lost write":  {40, 50, 45, 40, 45},
 		"only a local deletion":              {40, 40, none, 40, none},
 		"only an upstream commit":            {40, 40, 40, 50, 50},
 		"only an upstream rewind":            {40, 40, 40, 10, 10},
