@@ -207,15 +207,16 @@ func (mg *merge) upstreamOffsets() map[group.Partition]group.Offset {
 	return upstream
 }
 
-// comparePartition applies the rules to one partition, and adds the result to the outcome.
+// comparePartition applies the rules to one partition, and notes the changes that they call for.
 func (mg *merge) comparePartition(upstream group.Offset) {
 	facts := mg.factsOf(upstream)
 	mg.updateBase(facts, upstream)
 
+	outcome := outcomeOf(facts)
 	switch {
-	case !upstreamWins(facts):
+	case outcome == keepsLocal:
 		mg.keepLocal(facts, upstream)
-	case assumesRewind(facts):
+	case outcome == rewinds:
 		mg.rewind(facts.local, upstream)
 	case upstream.Offset != none:
 		mg.takeUpstream(facts, upstream)

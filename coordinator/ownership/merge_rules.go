@@ -47,6 +47,26 @@ type partitionFacts struct {
 	mayHaveLostRewind bool // the recovery used a replica that may lag, and the lost cluster could mirror this topic
 }
 
+// mergeOutcome is what happens to a partition's local offset.
+type mergeOutcome string
+
+const (
+	keepsLocal    mergeOutcome = "keeps the local offset"
+	takesUpstream mergeOutcome = "takes the upstream offset" // or its deletion
+	rewinds       mergeOutcome = "assumes a lost rewind"
+)
+
+// outcomeOf applies all the rules to one partition.
+func outcomeOf(f partitionFacts) mergeOutcome {
+	switch {
+	case !upstreamWins(f):
+		return keepsLocal
+	case assumesRewind(f):
+		return rewinds
+	}
+	return takesUpstream
+}
+
 // upstreamWins reports whether the local offset is replaced by a copy of the upstream one, or deleted like it.
 //
 // There is a conflict only if the sidecars have a commit, and it differs from the upstream offset. The rules of the

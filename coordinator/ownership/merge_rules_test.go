@@ -43,14 +43,6 @@ type mergeStory struct {
 	want  mergeOutcome
 }
 
-type mergeOutcome string
-
-const (
-	keepsLocal    mergeOutcome = "keeps the local offset"
-	takesUpstream mergeOutcome = "takes the upstream offset"
-	rewinds       mergeOutcome = "rewinds, but not past the start of the log"
-)
-
 var (
 	baseAt40 = group.BaseAt(40)
 	noBase   = group.BaseAt(none)
@@ -334,14 +326,7 @@ var tieStories = []mergeStory{
 
 func TestEachMergeStoryEndsWithTheRightOffset(t *testing.T) {
 	for _, c := range slices.Concat(conflictStories, protectionStories, recoveryStories, noCommitStories, tieStories) {
-		got := takesUpstream
-		if !upstreamWins(c.facts) {
-			got = keepsLocal
-		} else if assumesRewind(c.facts) {
-			got = rewinds
-		}
-
-		if got != c.want {
+		if got := outcomeOf(c.facts); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.story, got, c.want)
 		}
 	}
