@@ -138,8 +138,14 @@ type UpstreamGroup struct {
 	Inherited    bool     // a lost cluster of this name left that placeholder, so it has not kept that cluster out
 }
 
-// hasOwnPlaceholder reports whether this sidecar cluster's placeholder is in the group.
-func (g *UpstreamGroup) hasOwnPlaceholder() bool { return g.Holder != "" }
+// HasOwnPlaceholder reports whether this sidecar cluster's placeholder is in the group.
+func (g *UpstreamGroup) HasOwnPlaceholder() bool { return g.Holder != "" }
+
+// HasAnyPlaceholder reports whether this or another sidecar cluster has a placeholder in the group.
+func (g *UpstreamGroup) HasAnyPlaceholder() bool { return g.HasOwnPlaceholder() || g.OtherClaims > 0 }
+
+// IsTaken reports whether others are using the group. A Read does not fetch the offsets of such a group.
+func (g *UpstreamGroup) IsTaken() bool { return g.ExcludesClassic() || len(g.Members) > 0 }
 
 // ExcludesClassic reports whether a consumer with the classic protocol, such as the placeholder, must not join.
 func (g *UpstreamGroup) ExcludesClassic() bool {

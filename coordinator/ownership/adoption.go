@@ -17,7 +17,7 @@ import (
 // claimIfEmpty ends the phase Adopting if a description shows that the last upstream member has left.
 func (m *Machine) claimIfEmpty(e *entry, owner Owner, g *UpstreamGroup) {
 	// A placeholder from an earlier claim counts as a member until it expires.
-	if g.hasOwnPlaceholder() {
+	if g.HasOwnPlaceholder() {
 		g.Members = append(g.Members, g.Holder)
 		g.MemberIDs = append(g.MemberIDs, "")
 	}

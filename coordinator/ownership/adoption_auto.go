@@ -113,7 +113,7 @@ func (m *Machine) routeRelayedJoin(r *Request, owner Owner) Decision {
 // which predate the handover.
 func (m *Machine) adoptIfEmpty(e *entry, g *UpstreamGroup) {
 	e.demand.satisfyByDescribe(m.nextSequence())
-	if len(g.Members) > 0 || g.hasOwnPlaceholder() || g.ExcludesClassic() {
+	if len(g.Members) > 0 || g.HasOwnPlaceholder() || g.ExcludesClassic() {
 		return
 	}
 
@@ -149,7 +149,7 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 
 	watch := &e.migration.watch
 	watch.noteMembers(g, m.now)
-	if watch.someDirect.holds || !g.Stable || g.hasOwnPlaceholder() {
+	if watch.someDirect.holds || !g.Stable || g.HasOwnPlaceholder() {
 		watch.restart()
 		return
 	}

@@ -73,7 +73,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 	record := m.importOf(e.id)
 
 	m.scheduleRecheck(e, record)
-	if m.isDenied(e) && !m.isRechecking(e) {
+	if e.isDenied() && !e.isRechecking() {
 		return nil
 	}
 	if !m.dueOrRevisit(e, m.retryAt(e)) {

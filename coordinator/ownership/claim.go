@@ -139,7 +139,7 @@ func (m *Machine) finishLeave(e *entry) {
 
 // noteClaim updates the claim from a description of the upstream group.
 func (m *Machine) noteClaim(e *entry, g *UpstreamGroup) {
-	if e.claim.isHeld() && !g.hasOwnPlaceholder() {
+	if e.claim.isHeld() && !g.HasOwnPlaceholder() {
 		m.status.ClaimsLost++
 		m.lapse(e)
 	}

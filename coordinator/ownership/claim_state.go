@@ -175,7 +175,7 @@ func (c *claim) endJoinBackoff() { c.retryAt = time.Time{} }
 // noteDescription records who a Read has found in the group. Unlike a heartbeat, it does not renew a held claim.
 func (c *claim) noteDescription(g *UpstreamGroup, now time.Time) {
 	if !c.isHeld() {
-		c.leftover = g.hasOwnPlaceholder()
+		c.leftover = g.HasOwnPlaceholder()
 		c.confirmedAt = now
 	}
 	if g.OtherClaims == 0 {
@@ -195,5 +195,5 @@ func (c *claim) expectMembers(now time.Time) { c.wantedUntil = now.Add(membersEx
 
 // planRenewal decides whether the placeholder joins a memberless group once. See Machine.renewOffsets.
 func (c *claim) planRenewal(g *UpstreamGroup, sinceLastRenewal time.Duration) {
-	c.renews = g.HadMembers && !g.hasOwnPlaceholder() && sinceLastRenewal >= RefreshEvery/2
+	c.renews = g.HadMembers && !g.HasOwnPlaceholder() && sinceLastRenewal >= RefreshEvery/2
 }

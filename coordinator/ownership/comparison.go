@@ -21,7 +21,7 @@ func (m *Machine) needsComparison(e *entry, id string, req kmsg.Request) bool {
 	}
 
 	keptOut := e != nil && e.claim.hasKeptOthersOut()
-	return !keptOut && m.mayImport(id) && !m.isDenied(e) && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
+	return !keptOut && m.mayImport(id) && !e.isDenied() && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
 }
 
 // wasReadFor reports whether a Read has begun and ended since the request arrived. An earlier one does not count,

@@ -97,7 +97,7 @@ func (m *Machine) explainObstacle(c *Conflict, e *entry) {
 	unwrittenFor := e.sync.behind.length(m.now)
 
 	// A group with members counts as denied on probation too, so that the report does not change with each recheck.
-	lacksAccess := o.kind == denied && api.IsDenied(o.err) && (m.isDenied(e) || m.state.Info(e.id).InUse)
+	lacksAccess := o.lacksAccess() && (e.isDenied() || m.state.Info(e.id).InUse)
 
 	switch {
 	case lacksAccess:
@@ -108,11 +108,11 @@ func (m *Machine) explainObstacle(c *Conflict, e *entry) {
 			c.Trouble = importRequired.Error()
 		}
 
-	case m.isDenied(e) && owner.Transactional():
+	case e.isDenied() && owner.Transactional():
 		c.Waiting = true
 		c.Trouble = "the upstream cluster does not return the group's offsets: " + o.err.Error()
 
-	case m.isDenied(e):
+	case e.isDenied():
 		c.Trouble = fmt.Sprintf("%s (%v)", unmirroredHint(o.err), o.err)
 
 	case m.isImportFailing(e) && m.canServeFromLocalOffsets(e.id):

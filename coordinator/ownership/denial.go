@@ -23,17 +23,17 @@ const (
 )
 
 // isDenied reports whether the group is served without its upstream offsets for now. The entry may be nil.
-func (m *Machine) isDenied(e *entry) bool {
+func (e *entry) isDenied() bool {
 	return e != nil && e.obstacle.kind == denied && e.obstacle.denial != probation
 }
 
-func (m *Machine) isRechecking(e *entry) bool {
-	return m.isDenied(e) && e.obstacle.denial == rechecking
+func (e *entry) isRechecking() bool {
+	return e.isDenied() && e.obstacle.denial == rechecking
 }
 
 // scheduleRecheck starts the recheck of a denied group when it is due.
 func (m *Machine) scheduleRecheck(e *entry, record importRecord) {
-	if !m.isDenied(e) {
+	if !e.isDenied() {
 		return
 	}
 
@@ -45,7 +45,7 @@ func (m *Machine) scheduleRecheck(e *entry, record importRecord) {
 	}
 
 	interval := DeniedFor
-	if m.lacksACL(e) && info.InUse {
+	if e.lacksACL() && info.InUse {
 		// Waiting as long as the denial has lasted doubles the interval each time.
 		hasLasted := e.obstacle.last.Sub(e.obstacle.since)
 		interval = min(max(recheckEvery, hasLasted), DeniedFor)
@@ -98,8 +98,8 @@ func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 }
 
 // lacksACL reports whether the group is denied because of a missing ACL. The entry may be nil.
-func (m *Machine) lacksACL(e *entry) bool {
-	return m.isDenied(e) && errors.Is(e.obstacle.err, kerr.GroupAuthorizationFailed)
+func (e *entry) lacksACL() bool {
+	return e.isDenied() && errors.Is(e.obstacle.err, kerr.GroupAuthorizationFailed)
 }
 
 // requiresImport reports whether a denial of access keeps a group from being served. See Config.RequireImport.
@@ -113,7 +113,7 @@ func (m *Machine) requiresImport(id string) bool {
 
 // isRefused reports whether a request must fail because its group is denied and requires an import.
 func (m *Machine) isRefused(e *entry, req kmsg.Request) bool {
-	return m.lacksACL(e) && intentOf(req) != noIntent && m.requiresImport(e.id) &&
+	return e.lacksACL() && intentOf(req) != noIntent && m.requiresImport(e.id) &&
 		!m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
 }
 

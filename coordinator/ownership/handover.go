@@ -19,7 +19,7 @@ func (m *Machine) advanceHandover(e *entry, owner Owner) Owner {
 	switch {
 	case m.lifecycle == releasing:
 		// The next activation continues from the owner record.
-	case m.isDenied(e):
+	case e.isDenied():
 		m.cancelHandover(e, errCannotRead(e))
 	case owner.IsAutomaticHandover() && info.ConsumerProtocol:
 		m.postponeIfLate(e)

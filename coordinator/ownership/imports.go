@@ -120,7 +120,7 @@ func (m *Machine) nextWithoutImport(e *entry, owner Owner, record importRecord) 
 	}
 
 	if e.usage.phase == checkingExistence && m.lifecycle == running {
-		return m.nextDescribe(e, withoutPause)
+		return m.nextDescribe(e, immediately)
 	}
 	m.skipChanges(e)
 	return nil
@@ -153,7 +153,7 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 
 	isAbandoned := e.usage.phase == longUnused || m.now.Sub(e.usage.at) >= forgetAfter
 	switch {
-	case owner.Phase != Local, e.usage.phase == refreshing, m.isRechecking(e):
+	case owner.Phase != Local, e.usage.phase == refreshing, e.isRechecking():
 		return true
 	case !m.mayImport(e.id):
 		return false
@@ -240,7 +240,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 
 	m.noteClaim(e, &r.Group)
 	e.claim.noteProtocolProbe(r)
-	if r.Group.ExcludesClassic() || len(r.Group.Members) > 0 {
+	if r.Group.IsTaken() {
 		m.foundOthers(e, a, r)
 		return
 	}
@@ -271,7 +271,7 @@ func (m *Machine) foundVacant(e *entry, owner Owner, a *Action, r *Result) bool 
 	}
 
 	// A KIP-848 group stays upstream until it is adopted, even while it is empty.
-	isConsumerGroup := r.Group.Type == api.ConsumerGroup && !r.Group.hasOwnPlaceholder()
+	isConsumerGroup := r.Group.Type == api.ConsumerGroup && !r.Group.HasOwnPlaceholder()
 	if wanted.joins() && isConsumerGroup && m.mayRelay(e.id) {
 		m.relayFromNowOn(e, ConsumerProtocol, &r.Group)
 		return true

@@ -120,7 +120,7 @@ type merge struct {
 
 func (m *Machine) newMerge(e *entry, r *Result, record importRecord) *merge {
 	wasShared := record.state != notImported && record.isFrom(m.cfg.UpstreamID())
-	isClaimed := r.Group.hasOwnPlaceholder() && !r.Group.Inherited
+	isClaimed := r.Group.HasOwnPlaceholder() && !r.Group.Inherited
 	recovery := m.lastRecovery()
 
 	return &merge{

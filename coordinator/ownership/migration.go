@@ -29,8 +29,8 @@ const (
 	justAdoptedFor = 5 * time.Second
 )
 
-// withoutPause is the interval for a Describe that is not part of a poll.
-const withoutPause time.Duration = 0
+// immediately is the interval for a Describe that is not part of a poll.
+const immediately time.Duration = 0
 
 // setOwner records the next phase of a migration. It reports false if the disk is full.
 func (m *Machine) setOwner(e *entry, owner Owner) bool {
@@ -96,7 +96,7 @@ func (m *Machine) whyNoMigration(id string, phase Phase) error {
 		return errReservedGroup
 	case phase != Local, e == nil:
 		return nil
-	case m.isDenied(e):
+	case e.isDenied():
 		return errCannotRead(e)
 	case e.obstacle.kind == otherSidecars && m.now.Sub(e.obstacle.last) < ClaimSession:
 		return errors.New("the group is claimed by other sidecars: " + strings.Join(e.obstacle.group.Members, ", "))
@@ -294,7 +294,7 @@ func (m *Machine) nextRelayed(e *entry, owner Owner) *Action {
 	// A consumer may be waiting to learn whether the group has been deleted, or is empty.
 	mayBecomeLocal := owner.Reason.upstreamOnly() || m.mayAdoptEmpty(e, owner)
 	if mayBecomeLocal && m.wantsImport(e) {
-		return m.nextDescribe(e, withoutPause)
+		return m.nextDescribe(e, immediately)
 	}
 
 	// Polling for an automatic adoption ends when no member uses a sidecar any more.

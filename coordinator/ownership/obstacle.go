@@ -178,8 +178,12 @@ func (m *Machine) reportMirrorFailure(e *entry, a *Action, err error) {
 	// delay ends.
 	mayBeTransient := (a.Kind == Write || a.Kind == DeleteGroup) && m.now.Sub(e.retry.since) < RejectionTimeout
 	if e.retry.failures > troubleAfter && !mayBeTransient {
-		m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
+		m.reportRepeatedFailure(e, err)
 	}
+}
+
+func (m *Machine) reportRepeatedFailure(e *entry, err error) {
+	m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
 }
 
 // reportImportFailure logs, once, that requests are waiting for an import that keeps failing.
@@ -203,7 +207,7 @@ func (m *Machine) clearObstacle(e *entry) {
 	o := &e.obstacle
 
 	// A Read needs only the Describe ACL, so it does not show that the Read ACL has been granted.
-	if o.kind == denied && api.IsDenied(o.err) {
+	if o.lacksAccess() {
 		o.startProbation()
 		return
 	}

@@ -79,6 +79,9 @@ func (o *obstacle) hasReaders() bool {
 	return o.hasClassicReaders()
 }
 
+// lacksAccess reports whether the upstream cluster has refused the sidecars' access to the group.
+func (o *obstacle) lacksAccess() bool { return o.kind == denied && api.IsDenied(o.err) }
+
 // isDeniedLike reports whether the group is already denied for the same cause as err: a login, an ACL, or neither.
 func (o *obstacle) isDeniedLike(err error) bool {
 	return o.kind == denied && api.IsDenied(o.err) == api.IsDenied(err) && api.NeedsLogin(o.err) == api.NeedsLogin(err)

@@ -72,7 +72,7 @@ func (m *Machine) CopyPauses(now time.Time, id string) error {
 	switch {
 	case !m.isMirrored(id):
 		return errPausesNotMirrored
-	case e == nil || m.isDenied(e):
+	case e == nil || e.isDenied():
 		return errCopyDenied
 	case local == e.pauses.stored && e.sync.phase != unknown && !e.isRunning(WritePauses):
 		return nil
@@ -89,7 +89,7 @@ func (m *Machine) mayHavePauseCopy(e *entry) bool {
 	if e == nil || !m.isMirrored(e.id) {
 		return false
 	}
-	return !m.isDenied(e) || e.pauses.stored != ""
+	return !e.isDenied() || e.pauses.stored != ""
 }
 
 // HasLeftoverPauseOffset reports whether a resumed group still has the offset of its copy upstream.

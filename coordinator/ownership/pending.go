@@ -75,7 +75,7 @@ func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRe
 
 	p := &e.pending
 	switch {
-	case m.isDenied(e):
+	case e.isDenied():
 		return false
 	case m.now.Before(p.retryAt) && !m.fetchesHidden(p, id, req):
 		// The last check got no response, and an outage must not delay every fetch.

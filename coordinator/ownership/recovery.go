@@ -159,7 +159,7 @@ func (m *Machine) CopyOffsets(now time.Time, id string) *group.OffsetCopy {
 
 	unmirrored := m.unmirrored(id)
 	e := m.track(id)
-	if e == nil || m.isDenied(e) {
+	if e == nil || e.isDenied() {
 		return &group.OffsetCopy{Pending: unmirrored, Problem: errCopyDenied.Error()}
 	}
 

@@ -112,7 +112,7 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	if r.ClientID == api.StoredOffsetsClientID && r.Body.Key() == int16(kmsg.OffsetFetch) {
 		return routeStoredOffsets(owner)
 	}
-	if m.isDenied(e) && m.needsUpstream(e, r.Body, owner) {
+	if e.isDenied() && m.needsUpstream(e, r.Body, owner) {
 		decision := m.AwaitRecheck(now, r)
 		if decision.Verdict == Wait {
 			return decision
@@ -191,7 +191,7 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	}
 
 	// The new member could not fetch its offsets.
-	if m.isDenied(e) && m.addsTransactionalMember(r.Group, r.Body) {
+	if e.isDenied() && m.addsTransactionalMember(r.Group, r.Body) {
 		return m.awaitOrTimeout(e, r)
 	}
 	if m.isRefused(e, r.Body) {

@@ -14,7 +14,7 @@ import (
 // be nil.
 func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record importRecord) bool {
 	// A denied group cannot be read, and is served from its local offsets.
-	if m.isDenied(e) {
+	if e.isDenied() {
 		return false
 	}
 

@@ -136,7 +136,7 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 	switch {
 	case m.isResponseOutdated(r, v, owner, code):
 		return Decision{Verdict: Wait, Until: now}
-	case g != nil && (g.OtherClaims > 0 || g.hasOwnPlaceholder()):
+	case g != nil && g.HasAnyPlaceholder():
 		return m.rejectForPlaceholder(r, owner, g)
 	case isUnsupported && wanted == toJoinConsumer && m.Mode(r.Group) == MirrorOffsets:
 		return m.rejectUntilAdopted(r.Group, owner)
@@ -185,7 +185,7 @@ func (m *Machine) isResponseOutdated(r *Request, v Verdict, owner Owner, code in
 
 // rejectForPlaceholder returns a retriable error for a relayed join that a placeholder has kept out of the group.
 func (m *Machine) rejectForPlaceholder(r *Request, owner Owner, g *UpstreamGroup) Decision {
-	if g.hasOwnPlaceholder() {
+	if g.HasOwnPlaceholder() {
 		g.Members = append(g.Members, g.Holder)
 	}
 

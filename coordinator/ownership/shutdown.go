@@ -79,7 +79,7 @@ func (m *Machine) mustRemovePlaceholder(e *entry) bool {
 	if e.claim.isHeld() {
 		return true
 	}
-	return e.claim.leftover && e.retry.failures == 0 && !m.isDenied(e)
+	return e.claim.leftover && e.retry.failures == 0 && !e.isDenied()
 }
 
 // keepsClaim reports whether the last sidecar leaves the placeholder to expire, because a member is in the middle of a
@@ -93,7 +93,7 @@ func (m *Machine) hasGivenUp(e *entry) bool {
 	switch {
 	case m.lifecycle != releasing, m.wantsImport(e):
 		return false
-	case m.isDenied(e):
+	case e.isDenied():
 		return true
 	case e.retry.failures == 0:
 		// ReleaseAll has reset the count, so the last attempt has not failed yet.
@@ -111,7 +111,7 @@ func (m *Machine) hasGivenUp(e *entry) bool {
 // hasUnwrittenOffsets reports whether some of a group's commits may not be upstream. Those of a denied group are not
 // tracked, so it goes by their time.
 func (m *Machine) hasUnwrittenOffsets(e *entry) bool {
-	if m.isDenied(e) {
+	if e.isDenied() {
 		return m.committedSince(e.id, e.obstacle.since.Add(-m.cfg.MirrorEvery).UnixMilli())
 	}
 	return e.sync.isBehind() || e.sync.rejected != nil
@@ -161,7 +161,7 @@ func (m *Machine) delaysStop(e *entry) bool {
 	switch {
 	case isWorking, e.claim.phase != unclaimed:
 		return true
-	case !m.isUsed(e.id), m.isDenied(e), m.Owner(e.id).Phase.IsUpstream():
+	case !m.isUsed(e.id), e.isDenied(), m.Owner(e.id).Phase.IsUpstream():
 		return false
 	case e.sync.isBehind():
 		return true

@@ -112,7 +112,7 @@ func (m *Machine) countObstacle(health *Health, e *entry) {
 		// A Read has succeeded, and no Write will follow that could end the probation.
 	case o.kind == denied && api.NeedsLogin(o.err):
 		health.NoLogin++
-	case o.kind == denied && api.IsDenied(o.err):
+	case o.lacksAccess():
 		health.Denied++
 	case o.kind == denied:
 		health.Kept++

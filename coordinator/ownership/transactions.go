@@ -57,7 +57,7 @@ func (m *Machine) whyOffsetsStayLocal(id string) *group.Problem {
 		return &group.Problem{Cause: fmt.Sprintf("the group id is longer than %d bytes", maxImportedID)}
 	case e == nil:
 		return nil
-	case m.isDenied(e):
+	case e.isDenied():
 		return &group.Problem{Cause: fmt.Sprintf("%s (%v)", cannotRead, e.obstacle.err), Hint: HintFor(e.obstacle.err)}
 	case isTopicDenied(e.migration.failure) && m.now.Sub(e.migration.failedAt) < DeniedFor:
 		return &group.Problem{Cause: e.migration.failure.Error()}
@@ -145,7 +145,7 @@ func (m *Machine) refusalOfTransaction(id string, req *kmsg.TxnOffsetCommitReque
 	switch {
 	case problem == nil:
 		return Decision{}, false
-	case m.cfg.WhyPrivate(id) == nil && m.lacksACL(m.entries[id]):
+	case m.cfg.WhyPrivate(id) == nil && m.entries[id].lacksACL():
 		// As on Kafka, the producer can abort, and try again once the ACL is granted.
 		return RejectTransaction(kerr.GroupAuthorizationFailed.Code, *problem), true
 	}
@@ -188,7 +188,7 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 	isCommit := api.TraitsOf(r.Body).Commits
 
 	// The local copies may be outdated, so a denied group cannot fall back on them.
-	if m.isDenied(e) {
+	if e.isDenied() {
 		if api.IsDenied(e.obstacle.err) {
 			return Decision{Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code}
 		}

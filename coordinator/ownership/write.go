@@ -258,6 +258,6 @@ func (m *Machine) retryRejected(e *entry) {
 	if isTopicDenied(err) {
 		m.setTrouble(e, err.Error())
 	} else if e.retry.failures > troubleAfter {
-		m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
+		m.reportRepeatedFailure(e, err)
 	}
 }

@@ -59,7 +59,7 @@ func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.U
 
 	// Members that joined after our placeholder cannot read, so they only wait for the group.
 	othersCameFirst := othersHavePartitions && !holderHasPartitions
-	if g.Holder != "" && !othersCameFirst {
+	if g.HasOwnPlaceholder() && !othersCameFirst {
 		g.Waiting = directConsumers
 		g.Members = nil
 		g.MemberIDs = nil

@@ -29,7 +29,7 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 		return err
 	}
 
-	isTaken := r.Group.ExcludesClassic() || len(r.Group.Members) > 0
+	isTaken := r.Group.IsTaken()
 	othersWantIt := isTaken || len(r.Group.Waiting) > 0
 	if a.ProbeProtocol && othersWantIt {
 		r.NoConsumerProtocol = m.lacksConsumerProtocol(ctx, a.Group)
@@ -38,7 +38,7 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 		return nil
 	}
 
-	hasPlaceholder := r.Group.Holder != ""
+	hasPlaceholder := r.Group.HasOwnPlaceholder()
 	if a.OnlyIfUnclaimed && hasPlaceholder {
 		err = m.readCommitted(ctx, a, r)
 	} else {
@@ -58,7 +58,7 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 		if err != nil {
 			return err
 		}
-		if after.Holder == "" {
+		if !after.HasOwnPlaceholder() {
 			*r = ownership.Result{}
 			return m.read(ctx, a, r)
 		}

@@ -117,8 +117,7 @@ func (e *exchange) checkRefusedJoin(ctx context.Context) {
 		return
 	}
 
-	hasPlaceholder := described.Holder != "" || described.OtherClaims > 0
-	if hasPlaceholder {
+	if described.HasAnyPlaceholder() {
 		e.claimedGroup = &described
 		return
 	}
