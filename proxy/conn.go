@@ -67,6 +67,10 @@ func protocolErrorf(kind tracing.ProtocolError, format string, args ...any) erro
 	return &protocolError{kind, fmt.Sprintf(format, args...)}
 }
 
+func malformedRequest(err error) error {
+	return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
+}
+
 func newConn(p *Proxy, l *listener, client net.Conn) *conn {
 	c := &conn{proxy: p, listener: l, client: client}
 	c.ctx, c.cancel = context.WithCancel(p.ctx)

@@ -49,7 +49,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	q.body, err = wire.DecodeRequest(h, frame[4:])
 	if err != nil {
 		c.freeAdmission(&q)
-		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
+		return malformedRequest(err)
 	}
 
 	if commit, ok := q.body.(*kmsg.TxnOffsetCommitRequest); ok {
@@ -193,7 +193,7 @@ func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) (er
 
 	s.response, err = apiVersions(h, frame[4:], info)
 	if err != nil {
-		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
+		return malformedRequest(err)
 	}
 	c.push(s)
 	return nil

@@ -249,7 +249,7 @@ func (c *conn) respondWithVersions(s *slot) error {
 	}
 	response, err := apiVersions(h, s.request[4:], c.offerVersions())
 	if err != nil {
-		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
+		return malformedRequest(err)
 	}
 
 	c.out = wire.AppendResponse(c.out, s.correlation, response)

@@ -70,7 +70,7 @@ func (c *conn) handleClosed(s *slot, cause error) error {
 
 	// Retrying a malformed request would make the other brokers disconnect too, and so become suspects.
 	if err := checkReadable(s.request); err != nil {
-		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
+		return malformedRequest(err)
 	}
 	if !s.mayRepeatElsewhere() {
 		return c.diagnoseClose(s, cause)

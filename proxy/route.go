@@ -386,7 +386,7 @@ func inspectAddOffsetsToTxn(p *Proxy, q request) (*route, error) {
 	req, err := wire.DecodeRequest(q.RequestHeader, q.frame)
 	switch {
 	case err != nil:
-		return nil, protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
+		return nil, malformedRequest(err)
 	case !p.backend().Coordinator.AllowsTransactions(req.(*kmsg.AddOffsetsToTxnRequest).Group, q.client):
 		return new(refused(reasonTransaction)), nil
 	}
