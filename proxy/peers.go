@@ -349,6 +349,8 @@ func (c *peerConn) submit(
 	// The peer's newer connection may already have carried later requests, which this one must not follow.
 	if c.ended {
 		p.peerConns.bytes.Add(-sharedBytes)
+		span.Fail("connection_closed")
+		span.End()
 		return errNewerConnection
 	}
 	p.submit(submitted)
