@@ -156,7 +156,7 @@ func (l *Log) scan(
 ) (gaps bool, err error) {
 	replay := replay{yield: yield, open: map[int64][]entry{}, newest: map[group.Partition]int64{}}
 	absent := to - from
-	for from < to || len(replay.open) > 0 && from < l.end {
+	for from < to || (len(replay.open) > 0 && from < l.end) {
 		records, next, err := l.fetch(ctx, from)
 		if err != nil {
 			return false, err

@@ -143,9 +143,14 @@ func (l *Log) listOffset(ctx context.Context, timestamp int64) (offset int64, er
 // fetch returns records and markers from offset on, which are valid until its next call, and where to continue.
 func (l *Log) fetch(ctx context.Context, offset int64) (records []*kgo.Record, next int64, err error) {
 	err = l.withLeader(ctx, func(ctx context.Context) error {
-		req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
-		p.Partition, p.FetchOffset, p.PartitionMaxBytes = l.Partition, offset, fetchBytes
-		req.ReplicaID, req.SessionEpoch = -1, -1
+		p := kmsg.NewFetchRequestTopicPartition()
+		p.Partition = l.Partition
+		p.FetchOffset = offset
+		p.PartitionMaxBytes = fetchBytes
+
+		req := kmsg.NewPtrFetchRequest()
+		req.ReplicaID = -1
+		req.SessionEpoch = -1
 		req.MinBytes = 1
 		req.MaxWaitMillis = fetchWaitMillis
 		req.Topics = []kmsg.FetchRequestTopic{
