@@ -208,7 +208,7 @@ func (c *conn) executeAllowed(q *wholeRequest, s *slot, allowed kmsg.Request) ([
 	part.body = allowed
 	part.frame = replaceBody(q.header, q.frame, allowed)
 
-	// The part gets a slot of its own, which takes over the span.
+	// The part gets a slot of its own, which inherits the span.
 	withheld := *s
 	s.span = nil
 	withheld.kind = slotWithheld

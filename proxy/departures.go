@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// A restarted consumer takes over the membership of its dead predecessor (see package coordinator/group). For that the
+// A restarted consumer inherits the membership of its dead predecessor (see package coordinator/group). For that the
 // coordinator must learn which members' processes have exited.
 //
 // A closed coordinator connection is not proof: after an error, a live client closes that connection and keeps its

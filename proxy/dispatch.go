@@ -156,7 +156,7 @@ func (c *conn) followRoute(q *wholeRequest, s slot) error {
 	return nil
 }
 
-// submit sends a request to the coordinator. The returned call takes over its admitted bytes.
+// submit sends a request to the coordinator. The returned call inherits its admitted bytes.
 func (c *conn) submit(q *wholeRequest, span *tracing.Span) *call {
 	c.markServedLocally()
 	c.lookUpSubscription(q.body)

@@ -169,7 +169,7 @@ func (c *conn) failAfterDelay(cause error) error {
 }
 
 // respondNotCoordinator responds with NOT_COORDINATOR if a transaction coordinator is unreachable, since another broker
-// will soon take over. Some clients (franz-go) rediscover the coordinator only after that error or a failed connect,
+// will soon be active. Some clients (franz-go) rediscover the coordinator only after that error or a failed connect,
 // and connecting to the proxy always succeeds.
 func (c *conn) respondNotCoordinator(s *slot, cause error) error {
 	_, req, err := s.decodeRequest()

@@ -63,7 +63,8 @@ type Input struct {
 	topicNames map[*group]map[[16]byte]string // cache for storedTopicNames
 }
 
-// Reply is the response to the request identified by Call. It may be emitted long after that request's Step.
+// Reply is a response together with the conditions for sending it. Call identifies the request, whose Step may be long
+// past.
 type Reply struct {
 	Call     uint64
 	Response kmsg.Response

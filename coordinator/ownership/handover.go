@@ -57,7 +57,7 @@ func (m *Machine) checkHandoverTimeout(e *entry) {
 		m.revisitAt(e, m.now.Add(UrgentRetry))
 		return
 	case m.lifecycle == suspended:
-		why = "a newer sidecar cluster has replaced this one"
+		why = "a newer sidecar cluster has superseded this one"
 	default:
 		why = "no response"
 	}

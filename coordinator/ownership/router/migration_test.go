@@ -985,6 +985,6 @@ func TestHandoverOfAReplacedClusterNamesTheCause(t *testing.T) {
 		})
 		(&fleet{sidecar: w, kind: classicKinds[0]}).requestOwner("upstream", false)
 		time.Sleep(15 * time.Second)
-		w.expectExplanation("a newer sidecar cluster has replaced this one")
+		w.expectExplanation("a newer sidecar cluster has superseded this one")
 	})
 }

@@ -101,7 +101,7 @@ func withinCopyDelay(original, copied time.Time) bool {
 	return delay >= -clockSkew && delay <= maxCopyDelay+clockSkew
 }
 
-// backdateLateCopies gives Kafka's copy of a rewound commit the time of its original. A copy that arrived after the
+// backdateLateCopies sets Kafka's copy of a rewound commit to the time of its original. A copy that arrived after the
 // rewind would otherwise look like new progress, and be restored.
 func (p *undoPlan) backdateLateCopies() {
 	for _, c := range p.local.Commits {

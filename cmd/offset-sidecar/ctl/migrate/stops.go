@@ -15,7 +15,7 @@ import (
 // reportsTimeout limits the time for the reports on all groups, which a migration can do without.
 const reportsTimeout = 2 * time.Second
 
-// printWhoStops says which members stop for the migration, and which would hold it up.
+// printWhoStops prints which members stop for the migration, and which would hold it up.
 func (m *migration) printWhoStops(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reportsTimeout)
 	defer cancel()
