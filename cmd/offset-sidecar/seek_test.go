@@ -80,6 +80,8 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 		"seek nobody --topic t --to -1":    "has no group nobody",
 		"clone nobody g":                   "has no group nobody",
 		"delete nobody":                    "has no group nobody",
+
+		"seek g --topic t --to +9223372036854775807": "past the end",
 	} {
 		if code, _, stderr := call(t, env, append([]string{"groups"}, strings.Fields(args)...)...); code == exit.OK ||
 			!strings.Contains(stderr, want) || strings.Contains(stderr, "groups seek --to") {

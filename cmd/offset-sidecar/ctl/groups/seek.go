@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -112,6 +113,10 @@ func (k *kafkaClient) resolveTarget(
 			current, exists := committed.Lookup(topic, partition)
 			if !exists {
 				return noOffset, errors.New("no committed offset to shift")
+			}
+			overflows := target.offset > 0 && current.At > math.MaxInt64-target.offset
+			if overflows {
+				return noOffset, errors.New("the shifted offset is past the end of the log")
 			}
 			return current.At + target.offset, nil
 		}, nil
