@@ -536,8 +536,9 @@ func TestCommitDuringMigrationIsRetried(t *testing.T) {
 				return 0
 			}
 		})
-		f.requestOwner("here", false)
 		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 8))
+		synctest.Wait() // it must be on its way before the adoption starts, which would hold it back
+		f.requestOwner("here", false)
 		time.Sleep(4100 * time.Millisecond)
 		synctest.Wait()
 		late.Expect(t, "parked") // it has reached the upstream, but only after the import
