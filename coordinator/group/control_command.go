@@ -128,12 +128,8 @@ func (c *control) startCommand(s *State, cmd *Command, attempt attempt) {
 	mayHaveRemovedMembers := attempt == maybeInterrupted && c.group.machine().info().empty
 	mayBeStreams := isStreams(c.group.machine()) || mayHaveRemovedMembers
 
-	// Streams exits if its partitions differ from the tasks in its user data, whose format is private. Partitions can
-	// therefore be taken from its members only by removing them.
 	if mayBeStreams && cmd.Action != ResumeAction {
-		reason := fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action)
-		Editor{s}.RemoveMembers(c.group.id, reason)
-		c.delayAssignment(s.now)
+		c.removeStreamsMembers(s, cmd.Action)
 	}
 
 	if cmd.Action == SeekAction {
@@ -144,6 +140,17 @@ func (c *control) startCommand(s *State, cmd *Command, attempt attempt) {
 	}
 	c.markChanged(s)
 	c.advance(s)
+}
+
+// removeStreamsMembers takes the partitions from a Kafka Streams group for a seek or pause. There is no gentler way:
+// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
+func (c *control) removeStreamsMembers(s *State, action Action) {
+	reason := streamsPauseReason
+	if action == SeekAction {
+		reason = streamsSeekReason
+	}
+	Editor{s}.RemoveMembers(c.group.id, reason)
+	c.delayAssignment(s.now)
 }
 
 // plan returns a copy of the Control with a command added, or why the command cannot be added.

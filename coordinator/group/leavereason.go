@@ -10,7 +10,9 @@ const (
 	// LateForPauseReason is the reason given for a member that a pause or resume has removed.
 	LateForPauseReason = "it did not respond in time to a pause or resume"
 
-	lateForSeekReason = "it did not revoke its partitions in time for a seek"
+	lateForSeekReason  = "it did not revoke its partitions in time for a seek"
+	streamsSeekReason  = "an operator's seek removes the members of a Kafka Streams group"
+	streamsPauseReason = "an operator's pause removes the members of a Kafka Streams group"
 )
 
 // leaveKind is why a member leaves its group, as far as any rule depends on that.
@@ -19,7 +21,7 @@ type leaveKind uint8
 const (
 	ordinaryLeave   leaveKind = iota
 	leaveAfterExit            // its sidecar takes its application for exited
-	leaveForCommand           // it was late for a seek, pause or resume, or its group is migrating
+	leaveForCommand           // a seek, pause, resume or migration has removed it
 )
 
 // leaveKindOf decodes the reason of a LeaveGroup request, which may be nil.
@@ -27,7 +29,7 @@ func leaveKindOf(reason *string) leaveKind {
 	switch stringOrEmpty(reason) {
 	case ExitReason:
 		return leaveAfterExit
-	case MigrationReason, LateForPauseReason, lateForSeekReason:
+	case MigrationReason, LateForPauseReason, lateForSeekReason, streamsSeekReason, streamsPauseReason:
 		return leaveForCommand
 	default:
 		return ordinaryLeave

@@ -143,7 +143,7 @@ func (e Editor) ImportPauses(id, exported string) bool {
 	c.requestReassignment()
 
 	if isStreams(c.group.machine()) {
-		e.RemoveMembers(id, "a pause removes the members of a Kafka Streams group")
+		c.removeStreamsMembers(s, PauseAction)
 	}
 	c.markChanged(s)
 	c.advance(s)

@@ -54,6 +54,40 @@ func TestRepeatedSeekWaitsForRemovedStreamsMembers(t *testing.T) {
 	}
 }
 
+// Removed members read on until they notice, and the diagnosis must not take them for crashed ones.
+func TestRemovedStreamsMembersAreAwaitedAndDoNotCountAsDepartures(t *testing.T) {
+	for _, line := range []string{"seek g orders/0:40", "pause g", "import g"} {
+		s := &scriptRunner{world: newWorld(t, scriptConfig()), sent: map[string][]sent{}}
+		s.line("c1 join v3 protocols=stream:sub(orders)")
+		s.advance(0, func(Effects) {})
+		s.line("c1 sync v3 member=c1-1 generation=1 assign=c1-1:asg(orders/0)")
+
+		action, args, _ := datadriven.ParseLine(line)
+		if action == "import" {
+			s.record(s.state.Edit(s.now, func(e Editor) { e.ImportPauses("g", exportedPause(t)) }))
+		} else if _, err := s.run(action, args); err != nil {
+			t.Fatal(err)
+		}
+
+		if wait := s.state.controls["g"].assignmentDelay(s.state); wait != quirks.StreamsRejoinWait {
+			t.Errorf("%s: the group waits %v", line, wait)
+		}
+		if departures := s.state.TakeDepartures("g"); len(departures) > 0 {
+			t.Errorf("%s: departures %v", line, departures)
+		}
+	}
+}
+
+// exportedPause returns what another cluster exports for a group that is paused as a whole.
+func exportedPause(t *testing.T) string {
+	s := &scriptRunner{world: newWorld(t, scriptConfig()), sent: map[string][]sent{}}
+	s.line("c1 join v3 protocols=stream:sub(orders)")
+	if _, err := s.run("pause", []datadriven.CmdArg{{Key: "g"}}); err != nil {
+		t.Fatal(err)
+	}
+	return s.state.ExportPauses("g")
+}
+
 // seekStride separates the targets of seeks, so that any offset shows which seek it continues from.
 const seekStride = 10_000
 
