@@ -17,7 +17,7 @@ func (b *bench) against() error {
 	if b.other == "" {
 		return fmt.Errorf("-against is required: the path of the other build")
 	}
-	if err := b.warmUp(); err != nil {
+	if err := b.warmUp(through(b.sidecar)); err != nil {
 		return err
 	}
 	fmt.Printf("%-44s %14s %14s\n", "", "other build", "this build")

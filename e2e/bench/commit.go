@@ -18,7 +18,7 @@ const maxWarmUpRounds = 200
 
 // commit compares one broker with one sidecar. The sidecar syncs each commit to disk, and Kafka does not.
 func (b *bench) commit() error {
-	if err := b.warmUp(); err != nil {
+	if err := b.warmUp(through(b.sidecar)); err != nil {
 		return err
 	}
 	direct := candidate{addrs: b.kafka.Addrs()}
@@ -42,10 +42,6 @@ func (b *bench) replicated() error {
 		return err
 	}
 	defer kafka.Stop()
-	three := &bench{kafka: kafka, duration: b.duration}
-	if err := three.warmUp(); err != nil {
-		return err
-	}
 
 	cluster, err := lab.NewCluster("replicated", kafka.Addrs(), 3, 3, "--join-token", "the-join-token-of-the-benchmark")
 	if err != nil {
@@ -54,6 +50,11 @@ func (b *bench) replicated() error {
 	defer cluster.Kill()
 	sidecars, err := startCandidate(cluster)
 	if err != nil {
+		return err
+	}
+
+	three := &bench{kafka: kafka, duration: b.duration}
+	if err := three.warmUp(sidecars); err != nil {
 		return err
 	}
 	for _, connections := range []int{64, 1} {
@@ -66,11 +67,17 @@ func (b *bench) replicated() error {
 
 // warmUp commits to the brokers until their JIT compilers use less than a tenth of a core in a round. The rate of
 // commits does not show that: it can stay level for minutes while the compilers compete with the load.
-func (b *bench) warmUp() error {
+//
+// The sidecars take part, because the requests with which they mirror make the brokers compile again.
+func (b *bench) warmUp(sidecars candidate) error {
 	if err := b.createTopic("committed", 1); err != nil {
 		return err
 	}
 	for range maxWarmUpRounds {
+		if _, err := runCommitters(sidecars.addrs, 64, b.duration/5); err != nil {
+			return err
+		}
+
 		before := b.compileTime()
 		commits, err := runCommitters(b.kafka.Addrs(), 64, b.duration)
 		if err != nil {
