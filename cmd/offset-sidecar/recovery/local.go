@@ -246,25 +246,27 @@ func (l *Local) Elect(ctx context.Context, action Action, lease Lease) (stoodAt 
 		return nil
 	}
 
-	decision, err := l.propose(ctx, action, lease, proposal)
+	// Gossip can change the scope during the election, so it is read only once.
+	scope := l.Scope()
+	decision, err := l.propose(ctx, action, scope, lease, proposal)
 	if decision.New {
 		return stoodAt, nil
 	}
 	if errors.Is(err, errNotStanding) {
 		return time.Time{}, nil
 	}
-	l.joinWinner(decision)
+	l.joinWinner(decision, scope)
 	return time.Time{}, err
 }
 
 // propose takes part in the election for an action, in the topic that all its candidates use.
-func (l *Local) propose(ctx context.Context, action Action, lease Lease,
+func (l *Local) propose(ctx context.Context, action Action, scope string, lease Lease,
 	proposal upstream.Proposal) (upstream.Decision, error) {
 	unscoped := settings.InternalGroupPrefix + l.Identity.Cluster
 	topic := unscoped
 	if action.recovers() {
 		topic = lease.Group
-	} else if scope := l.Scope(); scope != "" {
+	} else if scope != "" {
 		topic = unscoped + "." + scope
 	}
 
@@ -280,7 +282,7 @@ func (l *Local) propose(ctx context.Context, action Action, lease Lease,
 }
 
 // joinWinner joins another sidecar that has just won an election, without waiting for DNS to list it.
-func (l *Local) joinWinner(decision upstream.Decision) {
+func (l *Local) joinWinner(decision upstream.Decision, scope string) {
 	addressIsFresh := time.Since(decision.At) < winnerAddressTTL
 	if decision.Winner == l.ID() || !addressIsFresh {
 		return
@@ -288,7 +290,7 @@ func (l *Local) joinWinner(decision upstream.Decision) {
 
 	// Without a common scope, the winner may belong to another application with the same name.
 	winner := mirror.ParseIdentity(decision.Note, "")
-	if scope := l.Scope(); scope != "" && winner.Scope() == scope {
+	if scope != "" && winner.Scope() == scope {
 		l.JoinPeer(winner.Address)
 	}
 }
