@@ -86,7 +86,7 @@ func (t *brokerTable) freePort(id int32, skipped []int) int {
 		}
 	}
 
-	// No port is left below 65536. The bind will report the error.
+	// Every port is taken, skipped or above 65535. The bind will report the error.
 	return first + int(id)%portSpread
 }
 

@@ -20,8 +20,8 @@ func (m *Machine) needsComparison(e *entry, id string, req kmsg.Request) bool {
 		return false
 	}
 
-	keptOut := e != nil && e.claim.hasKeptOthersOut()
-	return !keptOut && m.mayImport(id) && !e.isDenied() && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
+	keptOthersOut := e != nil && e.claim.hasKeptOthersOut()
+	return !keptOthersOut && m.mayImport(id) && !e.isDenied() && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
 }
 
 // wasReadFor reports whether a Read has begun and ended since the request arrived. An earlier one does not count,

@@ -94,16 +94,16 @@ type merge struct {
 	result  *Result
 
 	// The group before the merge.
-	record     importRecord
-	facts      groupFacts
-	isMirrored bool
-	wasShared  bool // its local offsets have been compared with this upstream cluster before
-	isClaimed  bool // the Read has found this cluster's placeholder
-	keptOut    bool // that placeholder has been in the group since the previous Read
-	recovery   recoveryRecord
-	bases      map[group.Partition]group.Base
-	pending    map[group.Partition]bool // the partitions with an offset in an open transaction
-	subscribed []string
+	record            importRecord
+	facts             groupFacts
+	isMirrored        bool
+	wasShared         bool // its local offsets have been compared with this upstream cluster before
+	isClaimed         bool // the Read has found this cluster's placeholder
+	claimedThroughout bool // that placeholder has been in the group, and kept others out, ever since the previous Read
+	recovery          recoveryRecord
+	bases             map[group.Partition]group.Base
+	pending           map[group.Partition]bool // the partitions with an offset in an open transaction
+	subscribed        []string
 
 	// The outcome.
 	imports     []group.Offset
@@ -124,15 +124,15 @@ func (m *Machine) newMerge(e *entry, r *Result, record importRecord) *merge {
 	recovery := m.lastRecovery()
 
 	return &merge{
-		machine:    m,
-		entry:      e,
-		result:     r,
-		record:     record,
-		isMirrored: m.isMirrored(e.id),
-		wasShared:  wasShared,
-		isClaimed:  isClaimed,
-		keptOut:    isClaimed && !e.claim.hadGap,
-		recovery:   recovery,
+		machine:           m,
+		entry:             e,
+		result:            r,
+		record:            record,
+		isMirrored:        m.isMirrored(e.id),
+		wasShared:         wasShared,
+		isClaimed:         isClaimed,
+		claimedThroughout: isClaimed && !e.claim.hadGap,
+		recovery:          recovery,
 		facts: groupFacts{
 			wasPrivate:      !wasShared && !record.isReleased(),
 			isReleased:      record.isReleased(),
@@ -171,7 +171,7 @@ func (mg *merge) compare() {
 	mg.checkRewinds()
 
 	// Someone else's open transaction may yet move an offset that the members have already fetched.
-	if !mg.keptOut && slices.ContainsFunc(mg.result.Pending, mg.mayHaveFetched) {
+	if !mg.claimedThroughout && slices.ContainsFunc(mg.result.Pending, mg.mayHaveFetched) {
 		mg.rejoin = true
 	}
 }
@@ -317,7 +317,7 @@ func (mg *merge) hasCommitted(p group.Partition) bool {
 }
 
 // onlyOwnTransactions reports whether nothing but the group's own transactions can have changed its upstream offsets.
-func (mg *merge) onlyOwnTransactions() bool { return mg.keptOut && mg.facts.isTransactional }
+func (mg *merge) onlyOwnTransactions() bool { return mg.claimedThroughout && mg.facts.isTransactional }
 
 // mayHaveFetched reports whether members may have a partition's offset: they read its topic, and it was not pending.
 func (mg *merge) mayHaveFetched(p group.Partition) bool {
@@ -347,7 +347,7 @@ func (mg *merge) isOwnOffset(local, upstream group.Offset) bool {
 	if mg.onlyOwnTransactions() {
 		return true
 	}
-	if !mg.keptOut || upstream.Offset == none {
+	if !mg.claimedThroughout || upstream.Offset == none {
 		return false
 	}
 

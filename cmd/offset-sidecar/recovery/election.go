@@ -45,9 +45,9 @@ func (w *watch) elect(ctx context.Context, plan Plan, lease Lease) Order {
 	w.watchLeaseDuring(ctx, func() { stoodAt, err = w.env.Elect(ctx, plan.Action, lease) })
 	won := !stoodAt.IsZero()
 
-	// A plan that relies on being in sync is void if that has ended since it was made.
+	// A plan that relies on being in sync is void if that has ended since it was made. Only recovery tracks the sync.
 	if w.Config.Recover {
-		w.sync.expire()
+		w.sync.endIfUncertain()
 	}
 	if plan.reliesOnSync() && !w.sync.inSync {
 		return Order{Plan: wait(confirming)}

@@ -29,7 +29,7 @@ type syncTracker struct {
 // record applies an observation. leaderless is the time since this sidecar saw an active one.
 func (s *syncTracker) record(env Environment, seen observation, leaderless time.Duration) {
 	// This comes first, or the observation would hide the gap before it.
-	s.expire()
+	s.endIfUncertain()
 	if seen.active || seen.leaseIsKnown() {
 		s.informedAt = seen.at
 	}
@@ -67,8 +67,8 @@ func (s *syncTracker) confirm(env Environment) {
 	s.confirmedAt = time.Now()
 }
 
-// expire ends the sync once another sidecar could have become active, committed and died without being noticed.
-func (s *syncTracker) expire() {
+// endIfUncertain ends the sync once another sidecar could have become active, committed and died without being noticed.
+func (s *syncTracker) endIfUncertain() {
 	if s.wasSuspended() {
 		s.end("the process was suspended or got no CPU time")
 		s.resumedAt = time.Now()

@@ -163,8 +163,8 @@ func TestLogSaysOnceWhyTheReplicaIsNoLongerInSync(t *testing.T) {
 			inSync:       true,
 			wasSuspended: func() bool { return suspended },
 		}
-		tracker.expire()
-		tracker.expire()
+		tracker.endIfUncertain()
+		tracker.endIfUncertain()
 		if got := log.String(); !strings.Contains(got, why) || strings.Count(got, "\n") != 1 {
 			t.Errorf("got the log %q, want one line with %q", got, why)
 		}

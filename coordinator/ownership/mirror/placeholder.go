@@ -49,7 +49,7 @@ func clusterIDOf(subscription []byte) string {
 		return ""
 	}
 
-	// The version in the first two bytes may be wrong on purpose, and version 0 has all that is needed.
+	// The version in the first two bytes may be wrong on purpose (see Subscription). Version 0 has the user data too.
 	asVersion0 := append([]byte{0, 0}, subscription[2:]...)
 	var metadata kmsg.ConsumerMemberMetadata
 	if err := metadata.ReadFrom(asVersion0); err != nil {

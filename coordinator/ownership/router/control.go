@@ -81,7 +81,7 @@ func (rt *Router) runCommand(now time.Time, by *group.Client, req *kmsg.Incremen
 	return err
 }
 
-// controlErrorCode returns the code by which the CLI tells an unused group and a passing state from other refusals.
+// controlErrorCode returns the code by which the CLI tells an unused group and an ongoing import from other refusals.
 func controlErrorCode(err error) int16 {
 	switch {
 	case errors.Is(err, errUnusedGroup):
