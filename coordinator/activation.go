@@ -413,7 +413,7 @@ func (c *Coordinator) deactivate(why string) {
 // guardedAt returns until when an activation has kept its claims. Just after a pause, that is when the pause began.
 func (c *Coordinator) guardedAt(a *activation) time.Time {
 	switch now := time.Now(); {
-	case now.Round(0).Sub(c.watchdogAt) > pauseThreshold:
+	case now.Round(0).Sub(c.watchdogAt) > suspensionThreshold:
 		return c.watchdogAt
 	case now.Sub(a.resumedAt) < ownership.ClaimSession:
 		return a.pausedAt

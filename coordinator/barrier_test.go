@@ -48,7 +48,7 @@ func TestFailingHeartbeatNeedsItsOwnBarrier(t *testing.T) {
 	})
 }
 
-// The voters confirmed the first barrier before the process was paused, and have elected another sidecar since.
+// The voters confirmed the first barrier before the process was suspended, and have elected another sidecar since.
 func TestWriteDeadlineIgnoresAnOldBarrier(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		h.HoldBarriers = true

@@ -24,12 +24,12 @@ import (
 
 // Limits and intervals of the event loop.
 const (
-	inputQueueSize   = 1024                   // submitted requests; Submit blocks when the queue is full
-	maxInputBatch    = 1024                   // requests handled before the next entry is offered
-	watchdogInterval = time.Second            // an active loop wakes at least this often, to detect pauses
-	pauseThreshold   = 2 * time.Second        // waking this late means that the process was paused
-	lookupBackoff    = 5 * time.Second        // how long topics are accepted unchecked after a failed lookup
-	refreshTimeout   = 250 * time.Millisecond // wait for fresh topic metadata before using the cached copy
+	inputQueueSize      = 1024                   // submitted requests; Submit blocks when the queue is full
+	maxInputBatch       = 1024                   // requests handled before the next entry is offered
+	watchdogInterval    = time.Second            // an active loop wakes at least this often, to detect pauses
+	suspensionThreshold = 2 * time.Second        // waking this late means that the process was suspended
+	lookupBackoff       = 5 * time.Second        // how long topics are accepted unchecked after a failed lookup
+	refreshTimeout      = 250 * time.Millisecond // wait for fresh topic metadata before using the cached copy
 
 	diskCheckInterval = 5 * time.Millisecond // minimum time between checks for a full disk
 	diskFullHoldTime  = time.Second          // a full disk stays marked full this long, to avoid flapping
@@ -494,8 +494,8 @@ func (c *Coordinator) handleTimer() {
 	if late >= 0 {
 		c.watchdogAt = now.Add(watchdogInterval)
 	}
-	if late > pauseThreshold {
-		c.logger.Warn("process was paused; restarting all session timeouts", "for", late+watchdogInterval)
+	if late > suspensionThreshold {
+		c.logger.Warn("process was suspended; restarting all session timeouts", "for", late+watchdogInterval)
 		c.state.Rearm(now)
 		c.activation.pausedAt = now.Add(-late)
 		c.activation.resumedAt = now

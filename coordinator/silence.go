@@ -28,7 +28,7 @@ func (c *Coordinator) ReportSilence(heard group.Silences) (silent group.Silences
 			c.state.ExtendSessions(now, heard)
 		}
 		// As in handleTimer, members are not to blame for requests that this sidecar has held up.
-		if !c.diskFull && !c.backlogFull() && now.Sub(c.watchdogAt) <= pauseThreshold {
+		if !c.diskFull && !c.backlogFull() && now.Sub(c.watchdogAt) <= suspensionThreshold {
 			silent = c.state.SilentMembers(now)
 		}
 		c.SetSilence(&SilenceReport{silent, now})

@@ -35,7 +35,7 @@ type ClusterConfig struct {
 	// KnownPeers lists more gossip addresses to try while no other sidecar is known.
 	KnownPeers []string
 	MaxVoters  int // 3 or 5
-	// Superseded, if set, reports whether the stored cluster with the given ID has been replaced by another. If so,
+	// Superseded, if set, reports whether the stored cluster with the given ID has been superseded. If so,
 	// Open returns ErrSuperseded, so that a lost majority that comes back cannot elect a leader.
 	Superseded func(clusterID string) bool
 	// Voters are spread across values of Zone and Machine. Version is shown in the member list.

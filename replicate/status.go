@@ -179,7 +179,7 @@ func (s *statusService) setCluster(id uuid.UUID) {
 }
 
 // mayFollow reports whether a node without a cluster ID accepts m. It changes clusters only for an active sidecar, and
-// never returns to a cluster that a recovery has replaced.
+// never returns to a cluster that a recovery has superseded.
 func (s *statusService) mayFollow(from string, m message) bool {
 	if s.clusterID == uuid.Nil || m.clusterID == s.clusterID {
 		return true

@@ -32,7 +32,7 @@ func recoveryCount(id uuid.UUID) uint16 {
 	return binary.BigEndian.Uint16(id[6:]) & (1<<12 - 1)
 }
 
-// Supersedes reports whether the cluster id has replaced the cluster other, whose remaining members must then start
+// Supersedes reports whether the cluster id has superseded the cluster other, whose remaining members must then start
 // empty. For two independent recoveries of one cluster it is true in both directions, and the first to become active
 // wins.
 func Supersedes(id, other string) bool {
@@ -93,9 +93,9 @@ func BootstrapSuccessor(dir, lostID string, term uint64) (err error) {
 	return errors.Join(err, s.Close())
 }
 
-// ErrSuperseded is returned by Open if the stored cluster has been replaced by a recovered one. The data directory must
-// be quarantined before the node can start.
-var ErrSuperseded = errors.New("data directory belongs to a cluster that has been replaced by a recovery")
+// ErrSuperseded is returned by Open if the stored cluster has been superseded. The data directory must be
+// quarantined before the node can start.
+var ErrSuperseded = errors.New("data directory belongs to a cluster that a recovery has superseded")
 
 // Quarantine moves the data of a superseded cluster to a new subdirectory of dir, and returns that subdirectory.
 func Quarantine(dir string) (destination string, err error) { return store.Quarantine(dir) }

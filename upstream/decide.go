@@ -73,7 +73,7 @@ func (c *Client) Decide(
 func decide(
 	ctx context.Context, kafka *kgo.Client, topic string, proposal Proposal, tenure time.Duration, replace bool,
 ) (Decision, error) {
-	start, end, err := prepareDecisionTopic(ctx, kafka, topic)
+	start, end, err := prepareElectionTopic(ctx, kafka, topic)
 	if err != nil {
 		return Decision{}, err
 	}

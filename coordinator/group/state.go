@@ -127,7 +127,7 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 	return s.finish()
 }
 
-// Rearm restarts every timer with its full timeout. Call it after the process was paused and could not receive
+// Rearm restarts every timer with its full timeout. Call it after the process was suspended and could not receive
 // heartbeats.
 func (s *State) Rearm(now time.Time) { s.timers.rearm(now) }
 

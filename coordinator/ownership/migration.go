@@ -280,7 +280,7 @@ func (m *Machine) warnIfSlow(e *entry) {
 	e.migration.markWarned()
 	if m.Owner(e.id).Phase == Returning {
 		m.log(slog.LevelWarn, "handover is waiting for members to give up their partitions", e.id, "members", awaited,
-			"hint", "members do that when they poll; stop any that are stuck, or, if no direct consumer is waiting, "+
+			"hint", "members do that when they poll; stop any that hang, or, if no direct consumer is waiting, "+
 				"cancel the handover with 'offset-sidecar adopt --execute GROUP'")
 		return
 	}

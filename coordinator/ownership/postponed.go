@@ -74,7 +74,7 @@ func (m *Machine) postponeIfLate(e *entry) {
 	}
 	m.log(slog.LevelWarn, "members have not given up their partitions, handover postponed", e.id,
 		"members", postponed.lateNames(), "waited", wait,
-		"hint", "restart any that are stuck; until then, or until their max.poll.interval.ms has passed, "+
+		"hint", "restart any that hang; until then, or until their max.poll.interval.ms has passed, "+
 			"direct consumers get no partitions")
 }
 
@@ -163,6 +163,6 @@ func (m *Machine) fenceLateMembers(e *entry) {
 		return
 	}
 	m.log(slog.LevelWarn, "members have not given up their partitions within their rebalance timeout, removing them",
-		e.id, "members", postponed.lateNames(), "timeout", longest, "hint", "restart any that are stuck")
+		e.id, "members", postponed.lateNames(), "timeout", longest, "hint", "restart any that hang")
 	m.startHandover(e)
 }

@@ -184,7 +184,7 @@ func (d *doctor) checkElections(ctx context.Context) {
 		return name, err
 	}
 	topic, err := check(upstream.IsTopicRefused, func(name string) error {
-		return upstream.CheckDecisionTopic(ctx, d.kafka.Raw.Client, name)
+		return upstream.CheckElectionTopic(ctx, d.kafka.Raw.Client, name)
 	})
 	if err != nil {
 		report("arbiter", "", "%s: topic %s: %v", effect, topic, err)

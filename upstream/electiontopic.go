@@ -16,18 +16,18 @@ import (
 // withoutElections is the fix for an upstream cluster that cannot have the topic.
 const withoutElections = "use --bootstrap-expect instead of --bootstrap-arbiter, and omit --auto-recover"
 
-// IsTopicRefused reports whether an error of [Client.Decide] or [CheckDecisionTopic] is due to ACLs or a policy, which
+// IsTopicRefused reports whether an error of [Client.Decide] or [CheckElectionTopic] is due to ACLs or a policy, which
 // may allow a topic with another name.
 func IsTopicRefused(err error) bool {
 	return errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.ClusterAuthorizationFailed) ||
 		errors.Is(err, kerr.PolicyViolation)
 }
 
-// CheckDecisionTopic returns the error, with its fix, that would keep [Client.Decide] from using a topic. It changes
+// CheckElectionTopic returns the error, with its fix, that would keep [Client.Decide] from using a topic. It changes
 // nothing.
-func CheckDecisionTopic(ctx context.Context, kafka *kgo.Client, topic string) error {
+func CheckElectionTopic(ctx context.Context, kafka *kgo.Client, topic string) error {
 	admin := kadm.NewClient(kafka)
-	if err := createDecisionTopic(ctx, admin, admin.ValidateCreateTopics, topic); err != nil {
+	if err := createElectionTopic(ctx, admin, admin.ValidateCreateTopics, topic); err != nil {
 		return err
 	}
 
@@ -58,10 +58,10 @@ func partitionCountError(count int) error {
 		"or choose another --cluster", count)
 }
 
-// prepareDecisionTopic creates the topic if needed, checks that it is usable, and returns its start and end offsets.
-func prepareDecisionTopic(ctx context.Context, kafka *kgo.Client, topic string) (start, end int64, err error) {
+// prepareElectionTopic creates the topic if needed, checks that it is usable, and returns its start and end offsets.
+func prepareElectionTopic(ctx context.Context, kafka *kgo.Client, topic string) (start, end int64, err error) {
 	admin := kadm.NewClient(kafka)
-	if err := createDecisionTopic(ctx, admin, admin.CreateTopics, topic); err != nil {
+	if err := createElectionTopic(ctx, admin, admin.CreateTopics, topic); err != nil {
 		return 0, 0, err
 	}
 	var starts, ends kadm.ListedOffsets
@@ -91,12 +91,12 @@ func prepareDecisionTopic(ctx context.Context, kafka *kgo.Client, topic string) 
 type createFunc func(ctx context.Context, partitions int32, replicationFactor int16, configs map[string]*string,
 	topics ...string) (kadm.CreateTopicResponses, error)
 
-// createDecisionTopic creates the topic if it does not exist. Compaction and retention are off, so that all callers
+// createElectionTopic creates the topic if it does not exist. Compaction and retention are off, so that all callers
 // read the same records. Timestamps come from the broker, so that the writers' clocks do not matter.
 //
 // min.insync.replicas=2 keeps an isolated broker from deciding alone. It is left to the upstream cluster if that has
 // fewer than three brokers or rejects the setting, and then so is the replication factor.
-func createDecisionTopic(ctx context.Context, admin *kadm.Client, create createFunc, topic string) error {
+func createElectionTopic(ctx context.Context, admin *kadm.Client, create createFunc, topic string) error {
 	var rejection error
 	var reasons []string
 	for _, replication := range []struct {
