@@ -95,6 +95,9 @@ func TestAdoptionWaitsForHungMember(t *testing.T) {
 	s, g, hung := startGroupWithBlockingConsumer(t, "hung-adoption")
 	direct := startBlockingConsumer(t, s.Upstream, g.Name)
 	direct.waitReading(t)
+
+	// If franz-go hung with a partition still to revoke, it would stop its heartbeats, and Kafka would remove it.
+	waitStable(t, s.Upstream, g.Name, 3)
 	hung.waitReading(t)
 	g.WaitCommitted(t)
 
@@ -135,6 +138,16 @@ func startGroupWithBlockingConsumer(t *testing.T, name string,
 	consumer.waitReading(t)
 	rig.WaitClaimed(t, rig.NewAdmin(t, k.Addrs()), name, rig.ClusterName(t), s)
 	return s, g, consumer
+}
+
+// waitStable waits until a KIP-848 group has this many members, and each has its final partitions.
+func waitStable(t *testing.T, addr, name string, members int) {
+	t.Helper()
+	admin := rig.NewAdmin(t, addr)
+	wait.For(t, "the group is stable", func() bool {
+		groups, _ := admin.DescribeConsumerGroups(t.Context(), name)
+		return groups[name].State == "Stable" && len(groups[name].Members) == members
+	})
 }
 
 func probePasses(t *testing.T, s *lab.Sidecar) bool {
