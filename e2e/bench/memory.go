@@ -24,16 +24,18 @@ func (b *bench) memory() error {
 	if err := b.createTopic("wide", manyOffsets); err != nil {
 		return err
 	}
+
+	// Each load has its own groups, or its sidecar would import those of the previous load.
 	for _, load := range []struct {
 		name string
 		lab.CommitLoad
 	}{
 		{"100 groups × 1,000 partitions every 5 s",
-			lab.CommitLoad{Groups: manyGroups, Partitions: manyOffsets, Interval: commitInterval}},
+			lab.CommitLoad{Prefix: "steady", Groups: manyGroups, Partitions: manyOffsets, Interval: commitInterval}},
 		{"300 groups × 1,000 partitions, once each",
-			lab.CommitLoad{Groups: 300, Partitions: manyOffsets, GroupsPerConn: 5, Rounds: 1}},
+			lab.CommitLoad{Prefix: "burst", Groups: 300, Partitions: manyOffsets, GroupsPerConn: 5, Rounds: 1}},
 		{"4,096 connections every second",
-			lab.CommitLoad{Groups: 4096, Partitions: 1, Interval: time.Second}},
+			lab.CommitLoad{Prefix: "crowd", Groups: 4096, Partitions: 1, Interval: time.Second}},
 	} {
 		if err := b.runWithMemoryLimit(load.name, load.CommitLoad); err != nil {
 			return err
@@ -60,7 +62,8 @@ func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
 		return err
 	}
 	defer func() { s.Kill() }()
-	load.Addr, load.Topic, load.Prefix = s.Addr(), "wide", "wide"
+	load.Addr = s.Addr()
+	load.Topic = "wide"
 	if err := firstCommit(s, "first"); err != nil {
 		return err
 	}
@@ -79,6 +82,9 @@ func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
 	peak, _ := cgroup.Peak()
 	row(name+", 256 MiB", "", fmt.Sprintf("%d commits", result.Commits),
 		fmt.Sprintf("%d failed", result.Failures()))
+	if result.Failures() > 0 {
+		row("  errors", "", "", fmt.Sprint(result.Failed))
+	}
 	row("  p50, p99, slowest", quantile(result.Latencies, 0.5).Round(time.Millisecond).String(),
 		quantile(result.Latencies, 0.99).Round(time.Millisecond).String(),
 		quantile(result.Latencies, 1).Round(time.Millisecond).String())
@@ -129,7 +135,7 @@ func (b *bench) keys() error {
 	defer func() { s.Kill() }()
 	var cost []float64
 	for _, groups := range []int{10, 1000} {
-		load := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: "wide", Groups: groups,
+		load := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: "keys", Groups: groups,
 			Partitions: manyOffsets, GroupsPerConn: max(1, groups/10), Rounds: 1}
 		start := time.Now()
 		if result := load.Run(context.Background(), 0); result.Failures() > 0 {

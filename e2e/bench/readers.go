@@ -18,6 +18,9 @@ func (b *bench) readers() error {
 	if err := errors.Join(b.createTopic("committed", 1), b.createTopic("wide", manyOffsets)); err != nil {
 		return err
 	}
+	if err := firstCommit(b.sidecar, "before-readers"); err != nil {
+		return err
+	}
 	if err := b.readerDelays(); err != nil {
 		return err
 	}
@@ -146,7 +149,7 @@ func (b *bench) readersCost(addr string) error {
 
 // readWholeLog measures how long franz-go takes to read a million keys from offset 0.
 func readWholeLog(addr string) error {
-	load := lab.CommitLoad{Addr: addr, Topic: "wide", Prefix: "wide", Groups: 1000,
+	load := lab.CommitLoad{Addr: addr, Topic: "wide", Prefix: "million", Groups: 1000,
 		Partitions: manyOffsets, GroupsPerConn: 100, Rounds: 1}
 	if result := load.Run(context.Background(), 0); result.Failures() > 0 {
 		return fmt.Errorf("commits failed: %v", result.Failed)
