@@ -179,7 +179,10 @@ func (n *bootstrapNet) meet(a, b *bootstrapPeer, state gossip.State) {
 	a.changing = make(chan struct{})
 }
 
+// allMeet completes every node's view at once. The nodes are idle before it starts, and wake only after their debounce
+// delay, so none acts on a partial view.
 func (n *bootstrapNet) allMeet() {
+	synctest.Wait()
 	for _, a := range n.peers {
 		for _, b := range n.peers {
 			if a != b {
