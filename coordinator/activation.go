@@ -31,10 +31,11 @@ const staleUnknown = math.MaxUint64
 
 // activation is the state of one raft term in which this sidecar's coordinator serves requests.
 type activation struct {
-	term                uint64
-	startedAt           time.Time
-	pausedAt, resumedAt time.Time // of the last pause of the process
-	sequence            uint64    // sequence number of the newest entry in flight
+	term        uint64
+	startedAt   time.Time
+	suspendedAt time.Time // when the last suspension of the process began
+	resumedAt   time.Time // when it ended
+	sequence    uint64    // sequence number of the newest entry in flight
 	// inflight holds the unreplicated entries in order. The appender has taken the first takenCount of them; the last
 	// one may still grow.
 	inflight   []*entry
@@ -410,13 +411,13 @@ func (c *Coordinator) deactivate(why string) {
 	c.undo(a)
 }
 
-// guardedAt returns until when an activation has kept its claims. Just after a pause, that is when the pause began.
+// guardedAt returns until when an activation has kept its claims. Just after a suspension, that is when it began.
 func (c *Coordinator) guardedAt(a *activation) time.Time {
 	switch now := time.Now(); {
 	case now.Round(0).Sub(c.watchdogAt) > suspensionThreshold:
 		return c.watchdogAt
 	case now.Sub(a.resumedAt) < ownership.ClaimSession:
-		return a.pausedAt
+		return a.suspendedAt
 	default:
 		return now
 	}

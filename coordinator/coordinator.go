@@ -26,7 +26,7 @@ import (
 const (
 	inputQueueSize      = 1024                   // submitted requests; Submit blocks when the queue is full
 	maxInputBatch       = 1024                   // requests handled before the next entry is offered
-	watchdogInterval    = time.Second            // an active loop wakes at least this often, to detect pauses
+	watchdogInterval    = time.Second            // an active loop wakes at least this often, to detect suspensions
 	suspensionThreshold = 2 * time.Second        // waking this late means that the process was suspended
 	lookupBackoff       = 5 * time.Second        // how long topics are accepted unchecked after a failed lookup
 	refreshTimeout      = 250 * time.Millisecond // wait for fresh topic metadata before using the cached copy
@@ -55,7 +55,7 @@ type Leadership interface {
 	// replica was still the leader in term after the call, so everything read before the call was current.
 	// replicate.ErrNotLeader means that the term is over. Any other error can be retried.
 	ReadBarrier(term uint64, done func(error))
-	// Resign gives up the leadership of term, unless that term is already over.
+	// Resign ends the leadership of term, unless that term is already over.
 	Resign(term uint64)
 	// Full reports whether the disk is too full to append an entry safely.
 	Full() bool
@@ -497,7 +497,7 @@ func (c *Coordinator) handleTimer() {
 	if late > suspensionThreshold {
 		c.logger.Warn("process was suspended; restarting all session timeouts", "for", late+watchdogInterval)
 		c.state.Rearm(now)
-		c.activation.pausedAt = now.Add(-late)
+		c.activation.suspendedAt = now.Add(-late)
 		c.activation.resumedAt = now
 	}
 	c.expireParked(now)

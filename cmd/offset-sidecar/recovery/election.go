@@ -45,7 +45,8 @@ func (w *watch) elect(ctx context.Context, plan Plan, lease Lease) Order {
 	w.watchLeaseDuring(ctx, func() { stoodAt, err = w.env.Elect(ctx, plan.Action, lease) })
 	won := !stoodAt.IsZero()
 
-	// A plan that relies on being in sync is void if that has ended since it was made. Only recovery tracks the sync.
+	// A plan that relies on being in sync is void if that has ended since it was made. The sync is tracked only
+	// with --auto-recover.
 	if w.Config.Recover {
 		w.sync.endIfUncertain()
 	}
