@@ -326,6 +326,8 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 				r := n.runningReplica.Load()
 				return r != nil && f.configuration()[n.ID()] == RoleStandby && (!stored || roleIn(r.transport.configuration(), n.id) != "")
 			})
+			// Gossip changes are batched. A node that sees no peer yet has nobody to ask for its removal.
+			wait.For(t, "the standby sees the leader", func() bool { return n.membership.alive(f.active().n.ID()) })
 			ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 			defer cancel()
 			if err := n.Leave(ctx); err != nil {
