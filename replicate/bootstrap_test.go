@@ -316,6 +316,7 @@ func TestFailedBootstrapIsRetried(t *testing.T) {
 		time.Sleep(50 * time.Second)
 		n.waits(a, "the disk is full")
 		n.meet(b, a, gossip.Failed) // it bootstraps regardless
+		time.Sleep(5 * time.Second)
 		n.start("c", expecting(2))
 		n.allMeet()
 		time.Sleep(50 * time.Second)

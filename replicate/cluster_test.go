@@ -394,6 +394,13 @@ func (f *fleet) awaitRoles(voters, standbys, forwarders int) {
 	})
 }
 
+// awaitViewOfActive waits until n's gossip view has the active sidecar. The view can lag behind raft, and a node that
+// sees no peer does not ask to be removed.
+func (f *fleet) awaitViewOfActive(n *Node) {
+	f.Helper()
+	wait.For(f.T, "gossip to show the active sidecar", func() bool { return n.membership.alive(f.active().n.ID()) })
+}
+
 // replaced crashes a voter that is not active and waits until it has been replaced.
 func (f *fleet) replaced() (victim *sidecar) {
 	f.Helper()

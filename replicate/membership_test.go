@@ -326,8 +326,7 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 				r := n.runningReplica.Load()
 				return r != nil && f.configuration()[n.ID()] == RoleStandby && (!stored || roleIn(r.transport.configuration(), n.id) != "")
 			})
-			// Gossip changes are batched. A node that sees no peer yet has nobody to ask for its removal.
-			wait.For(t, "the standby sees the leader", func() bool { return n.membership.alive(f.active().n.ID()) })
+			f.awaitViewOfActive(n)
 			ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 			defer cancel()
 			if err := n.Leave(ctx); err != nil {
@@ -345,6 +344,7 @@ func TestLeaveSurvivesALostAnnouncement(t *testing.T) {
 	f := newFleet(t, 2, withoutFailureTimeouts)
 	f.awaitRoles(1, 1, 0)
 	standby := f.all[1-slices.Index(f.all, f.active())].n
+	f.awaitViewOfActive(standby)
 	m := standby.membership
 	m.gossip.Partition(func(string) bool { return true })
 	m.leaver().announce()
@@ -372,6 +372,7 @@ func newStoppingPair(t *testing.T) (f *fleet, standby *Node, resume func()) {
 	f.awaitRoles(1, 1, 0)
 	at := slices.Index(f.all, f.active())
 	voter, standby := f.all[at].n, f.all[1-at].n
+	f.awaitViewOfActive(standby)
 	r := voter.runningReplica.Load()
 	term, _ := r.leadership()
 	voter.membership.onLeadership(r, 0)
