@@ -1,0 +1,134 @@
+package rangefile
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// maxFileSize allows for about half a million ranges.
+const maxFileSize = 64 << 20
+
+// Read reads the range file at path. If there is none, the error matches [fs.ErrNotExist].
+func Read(path string) (File, error) {
+	in, err := os.Open(path)
+	if err != nil {
+		return File{}, err
+	}
+	defer in.Close()
+
+	content, err := io.ReadAll(io.LimitReader(in, maxFileSize+1))
+	if err != nil {
+		return File{}, err
+	}
+	if len(content) > maxFileSize {
+		return File{}, fmt.Errorf("%s is larger than %d MiB; %s", path, maxFileSize>>20, writeHint)
+	}
+	return Parse(path, content)
+}
+
+// Widened returns what [Add] would write, and changes nothing.
+func Widened(path string, more File) (File, error) {
+	info, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		_, err = os.Stat(filepath.Dir(path))
+		return more, err
+	case err != nil:
+		return File{}, err
+	case !info.Mode().IsRegular():
+		return File{}, fmt.Errorf("%s is not a regular file", path)
+	case info.Size() == 0:
+		// mktemp leaves an empty file, in which there is nothing to lose.
+		return more, nil
+	}
+
+	old, err := Read(path)
+	if err != nil {
+		return File{}, err
+	}
+	widened, err := old.Widen(more)
+	if err != nil {
+		return File{}, fmt.Errorf("cannot add to %s: %w", path, err)
+	}
+	return widened, nil
+}
+
+// Add widens the range file at path, or creates it, and returns its new content. It refuses any other kind of file.
+// Concurrent calls take turns, also between processes, if the file system supports locks.
+func Add(path string, more File) (File, error) {
+	// The lock is on the directory, because the file itself is replaced.
+	dir, err := os.Open(filepath.Dir(followLinks(path)))
+	if err != nil {
+		return File{}, err
+	}
+	defer dir.Close()
+	_ = syscall.Flock(int(dir.Fd()), syscall.LOCK_EX)
+
+	widened, err := Widened(path, more)
+	if err != nil {
+		return File{}, err
+	}
+	return widened, Write(path, widened)
+}
+
+// Write creates or replaces the file at path atomically. When it returns, the file survives a power failure.
+func Write(path string, file File) error {
+	content := file.Encode()
+	if _, err := Parse(path, content); err != nil {
+		return fmt.Errorf("cannot write a valid range file: %w", err)
+	}
+
+	if err := replace(followLinks(path), content); err != nil {
+		// The name of the temporary file would only confuse.
+		return fmt.Errorf("write %s: %w", path, cmp.Or(errors.Unwrap(err), err))
+	}
+	return nil
+}
+
+// followLinks returns the file that path leads to, or path if there is none.
+func followLinks(path string) string {
+	target, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return path
+	}
+	return target
+}
+
+func replace(path string, content []byte) error {
+	mode := fs.FileMode(0o644)
+	if old, err := os.Stat(path); err == nil {
+		if !old.Mode().IsRegular() {
+			return errors.New("not a regular file")
+		}
+		mode = old.Mode()
+	}
+
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+
+	tmp, err := os.CreateTemp(dir.Name(), ".offset-sidecar-*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(tmp.Name())
+
+	// Some file systems have no modes.
+	_ = tmp.Chmod(mode)
+	_, err = tmp.Write(content)
+	if err = cmp.Or(err, tmp.Sync(), tmp.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(tmp.Name(), path); err != nil {
+		return err
+	}
+	return dir.Sync()
+}

@@ -1,0 +1,73 @@
+package rangefile
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// version is the version of the format.
+const version = 1
+
+// File is the content of a range file. All ranges of a topic have the same topic id.
+type File struct {
+	Group string
+	// Note tells people where the ranges come from. It has no effect.
+	Note   string
+	Ranges Ranges
+}
+
+// Widen returns f with the offsets of more added. It fails if more is for another group, or for a recreated topic.
+func (f File) Widen(more File) (File, error) {
+	if f.Group != more.Group {
+		return File{}, fmt.Errorf("it is for group %s, not %s", phrase.Group(f.Group), phrase.Group(more.Group))
+	}
+
+	all := f.Ranges.Union(more.Ranges)
+	ids := map[string]TopicID{}
+	for _, r := range all {
+		if known := ids[r.Topic]; !known.IsZero() && known != r.TopicID {
+			return File{}, fmt.Errorf("it has another id for topic %s, which was recreated or is in another cluster",
+				r.Topic)
+		}
+		ids[r.Topic] = r.TopicID
+	}
+
+	// An unknown id sorts first, so ids has the known one if there is any.
+	for i := range all {
+		all[i].TopicID = ids[all[i].Topic]
+	}
+	f.Ranges = all.normalized()
+	return f, nil
+}
+
+// Encode returns the file as JSON, with one range per line.
+func (f File) Encode() []byte {
+	var out bytes.Buffer
+	fmt.Fprintf(&out, "{\n  \"version\": %d,\n  \"group\": %s,\n", version, quote(f.Group))
+	if f.Note != "" {
+		fmt.Fprintf(&out, "  \"note\": %s,\n", quote(f.Note))
+	}
+
+	out.WriteString(`  "ranges": [`)
+	for i, r := range f.Ranges.normalized() {
+		if i > 0 {
+			out.WriteByte(',')
+		}
+		fmt.Fprintf(&out, "\n    {\"topic\": %s, ", quote(r.Topic))
+		if !r.TopicID.IsZero() {
+			fmt.Fprintf(&out, `"topic_id": "%s", `, r.TopicID)
+		}
+		fmt.Fprintf(&out, `"partition": %d, "start": %d, "stop": %d}`, r.Partition, r.Start, r.Stop)
+	}
+	out.WriteString("\n  ]\n}\n")
+	return out.Bytes()
+}
+
+// quote returns text as a JSON string that is safe to print to a terminal.
+func quote(text string) []byte {
+	quoted, _ := json.Marshal(text)
+	return phrase.EscapeJSON(quoted)
+}

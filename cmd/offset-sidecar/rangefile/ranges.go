@@ -1,0 +1,160 @@
+package rangefile
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/base64"
+	"fmt"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// TopicID is Kafka's id of a topic. It is zero if unknown, as with brokers before 2.8.
+type TopicID [16]byte
+
+// IsZero reports whether the id is unknown.
+func (id TopicID) IsZero() bool { return id == TopicID{} }
+
+// String formats the id as kafka-topics does.
+func (id TopicID) String() string { return base64.RawURLEncoding.EncodeToString(id[:]) }
+
+// Range is the offsets of one partition from Start up to, but not including, Stop.
+type Range struct {
+	Topic     string
+	TopicID   TopicID
+	Partition int32
+	Start     int64
+	Stop      int64
+}
+
+// Count returns the number of offsets. Compaction and transactions can make the number of records lower.
+func (r Range) Count() int64 { return max(0, r.Stop-r.Start) }
+
+// String formats the range for messages, with its first and last offsets: "orders-2 offsets 100 to 199".
+func (r Range) String() string {
+	return fmt.Sprintf("%s offsets %d to %d", phrase.Partition(r.Topic, r.Partition), r.Start, r.Stop-1)
+}
+
+// compareLogs orders ranges by their partitions. A recreated topic's partitions differ from the old ones.
+func compareLogs(a, b Range) int {
+	return cmp.Or(
+		cmp.Compare(a.Topic, b.Topic),
+		bytes.Compare(a.TopicID[:], b.TopicID[:]),
+		cmp.Compare(a.Partition, b.Partition),
+	)
+}
+
+// Ranges is a set of offsets, with any number of ranges per partition. Its methods accept any ranges and change none.
+// The ranges that they return are sorted and not empty, and neither overlap nor touch.
+type Ranges []Range
+
+// Count returns the number of offsets.
+func (rs Ranges) Count() (total int64) {
+	for _, r := range rs.normalized() {
+		total += r.Count()
+	}
+	return total
+}
+
+// Topics returns the names of the topics in order, each once.
+func (rs Ranges) Topics() (names []string) {
+	for _, r := range rs.normalized() {
+		names = append(names, r.Topic)
+	}
+	return slices.Compact(names)
+}
+
+// Union returns the offsets that are in rs or in other.
+func (rs Ranges) Union(other Ranges) Ranges { return slices.Concat(rs, other).normalized() }
+
+// Subtract returns the offsets that are in rs but not in other. Ranges with different topic ids share no offset.
+func (rs Ranges) Subtract(other Ranges) Ranges {
+	holes := other.normalized()
+
+	var rest Ranges
+	for _, r := range rs.normalized() {
+		first, _ := slices.BinarySearchFunc(holes, r, compareLogs)
+		for _, hole := range holes[first:] {
+			if compareLogs(hole, r) != 0 || hole.Start >= r.Stop {
+				break
+			}
+			before := r
+			before.Stop = hole.Start
+			rest = append(rest, before)
+			r.Start = max(r.Start, hole.Stop)
+		}
+		rest = append(rest, r)
+	}
+	return rest.normalized()
+}
+
+// Split lays the ranges end to end, and cuts them into n parts whose sizes differ by at most one. n must be positive.
+//
+// No part is empty, and none has two ranges of one partition, because a worker reads each partition without a gap.
+// There are therefore fewer than n parts if there are fewer than n offsets, and can be more if a partition has several
+// ranges.
+//
+// The pods of a Job each compute their own part, so the result must stay the same in every version.
+func (rs Ranges) Split(n int) (parts []Ranges) {
+	rest := rs.normalized()
+	total := rest.Count()
+
+	for i := range min(int64(n), total) {
+		size := total / int64(n)
+		if i < total%int64(n) {
+			size++
+		}
+
+		var piece Ranges
+		for size > 0 {
+			head := rest[0]
+			head.Stop = head.Start + min(size, head.Count())
+			piece = append(piece, head)
+			size -= head.Count()
+
+			rest[0].Start = head.Stop
+			if rest[0].Count() == 0 {
+				rest = rest[1:]
+			}
+		}
+		parts = append(parts, piece.layers()...)
+	}
+	return parts
+}
+
+// layers returns the first range of every partition, then the second ones, and so on. rs must be sorted.
+func (rs Ranges) layers() (layers []Ranges) {
+	depth := 0
+	for i, r := range rs {
+		if i > 0 && compareLogs(rs[i-1], r) == 0 {
+			depth++
+		} else {
+			depth = 0
+		}
+		if depth == len(layers) {
+			layers = append(layers, nil)
+		}
+		layers[depth] = append(layers[depth], r)
+	}
+	return layers
+}
+
+// normalized returns a sorted copy without empty ranges, in which ranges that overlap or touch are merged.
+func (rs Ranges) normalized() (merged Ranges) {
+	sorted := slices.SortedFunc(slices.Values(rs), func(a, b Range) int {
+		return cmp.Or(compareLogs(a, b), cmp.Compare(a.Start, b.Start))
+	})
+	for _, r := range sorted {
+		if r.Count() == 0 {
+			continue
+		}
+		last := len(merged) - 1
+		if last >= 0 && compareLogs(merged[last], r) == 0 && r.Start <= merged[last].Stop {
+			merged[last].Stop = max(merged[last].Stop, r.Stop)
+		} else {
+			merged = append(merged, r)
+		}
+	}
+	return merged
+}
