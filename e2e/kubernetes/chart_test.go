@@ -84,6 +84,9 @@ func TestChartManifestAndExamplesHaveTheSameContainer(t *testing.T) {
 	same(sidecar, "deployment.yaml", example("deployment.yaml"), "Deployment")
 	same(sidecar, "the kustomize base", example("kustomize/orders.yaml"), "Deployment")
 
+	a.installChart("--set", "ipv6Only=true")
+	same(inject("pod-template-hash"), "manifest", a.manifest(current, a.deployment(), "--ipv6-only"), "Deployment")
+
 	a.installChart("--set", "bootstrapExpect=3")
 	same(inject("controller-revision-hash"), "statefulset.yaml", example("statefulset.yaml"), "StatefulSet")
 
@@ -226,6 +229,8 @@ func TestChartRendersForOtherPlatforms(t *testing.T) {
 		{"", "kind: NetworkPolicy", true},
 		{"", "networkPolicy.defaultDeny", true},
 		{"--set networkPolicy.defaultDeny=none", "endPort: 65535", true},
+		{"--set ipv6Only=true", "localhost:19092", true},
+		{"--set ipv6Only=true", "127.0.0.1:19092", false},
 		{"", "/livez?consumers", false},
 		{"--set livenessProbe=null", "/livez?consumers", false}, // as after 'helm upgrade --reuse-values'
 		{"--set livenessProbe.enabled=true", "/livez?consumers", true},

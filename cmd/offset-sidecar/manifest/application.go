@@ -88,6 +88,11 @@ func (w *workload) choosePorts(config *settings.Config) {
 			w.Env["OFFSET_SIDECAR_"+strings.ToUpper(name)] = addr
 		}
 	}
+
+	// In a pod without an IPv4 address, librdkafka can resolve localhost but not 127.0.0.1.
+	if config.Proxy.AdvertiseHost == "localhost" {
+		w.ClientAddr = "localhost:" + settings.PortOf(w.ClientAddr)
+	}
 }
 
 // addPortSettings adds the flags for the ports that choosePorts has moved. It fails if the application uses --listen.

@@ -59,6 +59,8 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.StringFlag{Name: "limits", Usage: "limits on the sidecar's `RESOURCES`, as in cpu=1,memory=256Mi"},
 		&cli.BoolFlag{Name: "liveness-probe",
 			Usage: "add a liveness probe that restarts a stalled consumer, to application containers that have none"},
+		&cli.BoolFlag{Name: "ipv6-only",
+			Usage: "for pods without an IPv4 address: give the application localhost instead of 127.0.0.1"},
 		&cli.BoolFlag{Name: "spread", Usage: "spread the pods across nodes, unless they have spread constraints"},
 		&cli.BoolFlag{Name: "disruption-budget", Usage: "with --full, add a PodDisruptionBudget"},
 		&cli.BoolFlag{Name: "network-policy", Usage: "with --full, add a NetworkPolicy for the peer ports"},
@@ -139,6 +141,10 @@ func loadSettings(c *subcommand.Invocation) (config *settings.Config, loginFile 
 			loginFile = strings.Trim(value, `"'`)
 			break
 		}
+	}
+
+	if c.Bool("ipv6-only") {
+		sources = append(sources, settings.MapSource(map[string]string{"advertise-clients": "localhost"}))
 	}
 
 	withoutLogin := settings.MapSource(map[string]string{name: ""})

@@ -17,7 +17,7 @@ func (w *workload) replacement(m *mention) string {
 	case addressList:
 		return w.ClientAddr
 	case hostOnly:
-		if settings.IsLoopback(m.text()) {
+		if settings.IsLoopback(m.text()) && !w.needsLocalhost() {
 			return m.text()
 		}
 		return host
@@ -59,9 +59,13 @@ func (w *workload) isOutdated(m *mention) bool {
 // changes returns the mentions that --rewire replaces.
 func (w *workload) changes() []*mention {
 	return filter(w.mentions, func(m *mention) bool {
-		return m.cluster == upstreamCluster && !m.isInFile() && w.isOutdated(m)
+		isAffected := m.cluster == upstreamCluster || (m.cluster == viaSidecar && w.needsLocalhost())
+		return isAffected && !m.isInFile() && w.isOutdated(m)
 	})
 }
+
+// needsLocalhost reports whether the application must call the sidecar by that name, and not by a loopback address.
+func (w *workload) needsLocalhost() bool { return strings.HasPrefix(w.ClientAddr, "localhost:") }
 
 // checkRewiring returns an error if --rewire would reveal a secret, or break the connection to another service.
 func (w *workload) checkRewiring() error {

@@ -147,3 +147,17 @@ func TestAMatchAnywhereProtectsOtherClusters(t *testing.T) {
 	input = strings.ReplaceAll(input, ", namespace: shop", "")
 	expect(t, rewire(t, input, "kafka:9092").succeeds().values(), "kafka.audit:9092")
 }
+
+func TestIPv6OnlyPodsUseLocalhost(t *testing.T) {
+	for container, want := range map[string]string{
+		env("KAFKA_URL=kafka:9092"):                                       "localhost:19092",
+		env("KAFKA_URL=127.0.0.1:19092"):                                  "localhost:19092",
+		env("KAFKA_HOST=kafka", "KAFKA_PORT=9092"):                        "localhost 19092",
+		env("KAFKA_HOST=127.0.0.1", "KAFKA_PORT=19092"):                   "localhost 19092",
+		env("KAFKA_URL=kafka:9092") + ", ports: [{containerPort: 19092}]": "localhost:20092",
+	} {
+		result := outcome{t: t, stdout: generate(t, deployment("web", container), "--rewire", "--ipv6-only")}
+		expect(t, result.values(), want)
+		expect(t, result.pod("web", "spec", "initContainers", 0, "args", 2), "--advertise-clients=localhost")
+	}
+}

@@ -68,6 +68,9 @@ resources:
 # Change the ports that the application uses itself. Each broker gets one of the ports that follow listen.
 ports: {listen: 19092, http: 19090, admin: 19091, gossip: 7946, peer: 7947}
 
+# For pods without an IPv4 address, where librdkafka cannot resolve 127.0.0.1. The application gets localhost instead.
+ipv6Only: false
+
 # Rejects pods, in any namespace, that have the label offset-sidecar/cluster but got no sidecar from any release.
 rejectUnknownRelease: true
 

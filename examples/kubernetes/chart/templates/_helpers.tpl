@@ -18,6 +18,11 @@ offset-sidecar.{{ .Release.Namespace }}.{{ .Release.Name }}
 {{ if lookup "v1" "Namespace" "" "kube-system" }}true{{ end }}
 {{- end }}
 
+{{/* The address at which the application reaches its sidecar. */}}
+{{- define "sidecar.address" -}}
+{{ if .Values.ipv6Only }}localhost{{ else }}127.0.0.1{{ end }}:{{ int .Values.ports.listen }}
+{{- end }}
+
 {{/* The container of an injected sidecar or, with .anchor, of an anchor. It matches 'offset-sidecar manifest'. */}}
 {{- define "sidecar.container" -}}
 {{- $ports := .Values.ports }}
@@ -33,6 +38,9 @@ args:
   - --upstream={{ nospace .Values.upstream }}
   {{- if .Values.upstreamSecret }}
   - --upstream-config=/kafka/client.properties
+  {{- end }}
+  {{- if .Values.ipv6Only }}
+  - --advertise-clients=localhost
   {{- end }}
   {{- if $stores }}
   - --data-dir=/data
@@ -213,7 +221,7 @@ A CEL expression for the new value of a variable or argument. It takes the chart
   .replace("SASL_PLAINTEXT", "SSL").replace("SASL_SSL", "SSL").replace("SSL", "{{ $protocol }}") : {{ end -}}
 ({{ $value }}.findAll(r'{{ $address }}(\s*,\s*([A-Z_]+://)?{{ $address }})*')
   {{- "" }}.filter(found, found.findAll(r'{{ $address }}').exists(one, one in {{ include "sidecar.brokers" $chart }}))
-  {{- "" }}.map(found, {{ $value }}.replace(found, "127.0.0.1:{{ $chart.Values.ports.listen }}")) + [{{ $value }}])[0]
+  {{- "" }}.map(found, {{ $value }}.replace(found, "{{ include "sidecar.address" $chart }}")) + [{{ $value }}])[0]
 {{- end }}
 
 {{/*

@@ -9,7 +9,7 @@
 {{- else if semverCompare "<1.36-0" .Capabilities.KubeVersion.Version }}
   {{- $api = print $api "beta1" }}
 {{- end }}
-{{- $sidecar := printf "127.0.0.1:%d" (int .Values.ports.listen) }}
+{{- $sidecar := include "sidecar.address" . }}
 {{- $volumes := include "sidecar.volumes" . | fromJsonArray }}
 {{- if not .Values.anchors.enabled }}
   {{- $volumes = prepend $volumes (dict "name" "offset-sidecar" "emptyDir" dict) }}
