@@ -38,6 +38,7 @@ func (e *aliasExpander) replaceAlias(alias *yaml.Node) error {
 		return fmt.Errorf("line %d: at *%s, the aliases expand to more than %d MiB",
 			alias.Line, alias.Value, maxExpandedBytes>>20)
 	}
+	node.Line, node.Column = alias.Line, alias.Column
 	node.HeadComment, node.FootComment = alias.HeadComment, alias.FootComment
 	if len(node.Content) > 0 && node.Style&yaml.FlowStyle == 0 { // a block has no single line to comment on
 		node.Content[0].HeadComment = alias.LineComment
@@ -48,10 +49,11 @@ func (e *aliasExpander) replaceAlias(alias *yaml.Node) error {
 	return nil
 }
 
-// clone returns a deep copy of an expanded node, without its comments.
+// clone returns a deep copy of an expanded node, without its comments. Each copy has its original in Alias.
 func (e *aliasExpander) clone(n *yaml.Node) *yaml.Node {
 	e.copiedBytes += nodeBytes + len(n.Value)
 	node := &yaml.Node{Kind: n.Kind, Style: n.Style, Tag: n.Tag, Value: n.Value, Line: n.Line, Column: n.Column}
+	node.Alias = n
 	for _, child := range n.Content {
 		node.Content = append(node.Content, e.clone(child))
 	}

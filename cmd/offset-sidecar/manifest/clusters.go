@@ -174,7 +174,7 @@ func assumeUpstream(workloads []*workload) error {
 	for _, w := range workloads {
 		w.assignAddresses(slices.Concat(w.Upstream, first.addresses))
 		if len(similar) == 0 && slices.Contains(w.mentions, first) {
-			w.note("Warning: no address matches --upstream. Check that this one is the same cluster:\n  %s", first)
+			w.warn("no address matches --upstream. Check that this one is the same cluster:\n  %s", first)
 		}
 	}
 

@@ -6,7 +6,10 @@
 //
 // # Files
 //
-//	manifest.go      the command, and reading and writing the file
+//	manifest.go      the command
+//	input.go         reading files and folders
+//	output.go        printing documents, each in its author's style
+//	layout.go        keeping the lines of an object that have not changed
 //	known.go         the table of the names, images and addresses that are recognized
 //	selection.go     which workloads get a sidecar
 //	workload.go      the sidecar's settings

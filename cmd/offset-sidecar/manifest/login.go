@@ -51,7 +51,7 @@ func (w *workload) readLogin(file string) error {
 		case w.borrowVariable(name):
 			needsPod = true
 		case isInShell:
-			w.note("Warning: the login needs the variable %s, which the application does not define. "+
+			w.warn("the login needs the variable %s, which the application does not define. "+
 				"Add it to the sidecar's container.", name)
 		default:
 			return fmt.Errorf("no container of %s defines the variable %s: "+
@@ -92,7 +92,7 @@ func (w *workload) addLocalFiles(files []auth.File) error {
 			return fmt.Errorf("%s depends on a value that the input does not show, "+
 				"so its volume cannot be found: write the path itself", file.Property)
 		case err != nil && file.IsToken:
-			w.note("Warning: the login needs %s, which the application does not mount.", file.Path)
+			w.warn("the login needs %s, which the application does not mount.", file.Path)
 		case err != nil:
 			return fmt.Errorf("%s: %s is neither on this machine nor in a volume when %s starts: "+
 				"copy it next to the properties file, and name it without a directory", file.Property, file.Path, w)
@@ -256,7 +256,7 @@ func (w *workload) noteBorrowed() {
 	for _, mount := range w.Login.mounts {
 		shared = append(shared, text(mount, "mountPath"))
 		if w.isPrivateVolume(text(mount, "name")) {
-			w.note("Warning: the sidecar runs as user 65532, and may be unable to read the volume %s. "+
+			w.warn("the sidecar runs as user 65532, and may be unable to read the volume %s. "+
 				"Set the pod's fsGroup, or the volume's defaultMode to 0444.", text(mount, "name"))
 		}
 	}

@@ -1,12 +1,8 @@
 package manifest
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -67,7 +63,7 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.StringFlag{Name: "default-deny", Usage: "add a NetworkPolicy that opens only what the sidecars need, " +
 			"where other policies deny this `TRAFFIC`: ingress, egress or both"},
 	}
-	return p.NewCommand("manifest [FILE|-]",
+	return p.NewCommand("manifest [FILE|FOLDER|-]...",
 		"print a patch that adds the sidecar to a Deployment, StatefulSet, DaemonSet, Job, CronJob or Argo Rollout",
 		manifest, own, subcommand.Flags("run", offered...))
 }
@@ -112,12 +108,13 @@ func manifest(c *subcommand.Invocation) error {
 		notes = append(notes, heading+w.render("instructions")+w.notes)
 	}
 	if c.Bool("full") {
+		file.dropServerFields()
 		output = file.documents
 	} else if len(workloads) > 1 {
 		notes = append(notes, "'kubectl patch' takes one patch at a time: "+
 			"use --name to print one patch, or --full to print the whole file.\n")
 	}
-	fmt.Fprint(c.Stderr, strings.Join(notes, "\n"))
+	fmt.Fprint(c.Stderr, file.notes, strings.Join(notes, "\n"))
 	return file.write(c.Stdout, output)
 }
 
@@ -238,7 +235,7 @@ func (w *workload) addSidecar(withProbe bool) *yaml.Node {
 		moveSidecar(w.spec(), len(early))
 	}
 	if w.Full && w.Peers {
-		w.input.add(items(w.parse("objects")))
+		w.input.add(items(w.parse("objects")), w.object)
 	}
 
 	// A patch orders the containers that it names.
@@ -254,99 +251,4 @@ func (w *workload) addSidecar(withProbe bool) *yaml.Node {
 	}
 	w.patchProbes(spec)
 	return patch
-}
-
-// manifestFile is the parsed input.
-type manifestFile struct {
-	documents []*yaml.Node // documents or objects
-	crlf      bool         // whether it has Windows line endings
-}
-
-// helmTemplate matches unrendered Helm template actions.
-var helmTemplate = regexp.MustCompile(
-	`\{\{[^}]*(\.(Values|Release|Chart|Capabilities|Template|Files)\b|\b(include|template|tpl) )`)
-
-// readManifest reads YAML or JSON objects from FILE or stdin.
-func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
-	if len(c.Args) > 1 {
-		return nil, fmt.Errorf("unexpected argument %q (see '%s --help')", c.Args[1], c.CommandPath())
-	}
-	if in, ok := c.App.Reader.(*os.File); ok && len(c.Args) == 0 && subcommand.IsTerminal(in) {
-		return nil, fmt.Errorf("missing input: pass a FILE with the workload, or pipe one in: "+
-			"'kubectl get deployment NAME -o yaml | %s …'", c.CommandPath())
-	}
-	name, content, err := c.ReadFile(append(c.Args, "-")[0])
-	if err != nil {
-		return nil, err
-	}
-	if helmTemplate.Match(content) {
-		return nil, fmt.Errorf("%s is a Helm template: render it first, as in "+
-			"'helm template CHART | offset-sidecar manifest -'", name)
-	}
-	if err := settings.CheckYAML(content); err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	file := &manifestFile{crlf: bytes.Contains(content, []byte("\r\n"))}
-	var aliases aliasExpander
-	for d := yaml.NewDecoder(bytes.NewReader(content)); ; {
-		document := new(yaml.Node)
-		switch err := d.Decode(document); {
-		case errors.Is(err, io.EOF) && len(file.documents) == 0:
-			return nil, fmt.Errorf("%s is empty: expected a workload, "+
-				"such as the output of 'kubectl get deployment NAME -o yaml'", name)
-		case errors.Is(err, io.EOF):
-			return file, nil
-		case err != nil && bytes.Contains(content, []byte("{{")):
-			return nil, fmt.Errorf("%s is not valid YAML; if it is a template, render it first (%s)",
-				name, strings.Join(strings.Fields(err.Error()), " "))
-		case err != nil:
-			return nil, fmt.Errorf("%s is neither YAML nor JSON: %s",
-				name, strings.Join(strings.Fields(err.Error()), " "))
-		}
-		if err := aliases.expand(document); err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
-		}
-		switch object := document.Content[0]; {
-		case object.Kind == yaml.MappingNode:
-			if object.Style&yaml.FlowStyle != 0 { // JSON
-				settings.UseBlockStyle(object)
-			}
-			if text(object, "kind") != "List" {
-				file.documents = append(file.documents, document)
-			}
-			file.documents = append(file.documents, items(object, "items")...) // each becomes a document
-		case object.Tag != "!!null": // null is an empty document
-			return nil, fmt.Errorf("%s: line %d is not a Kubernetes object", name, object.Line)
-		}
-	}
-}
-
-// add appends objects to the file, replacing any of the same kind and name.
-func (f *manifestFile) add(all []*yaml.Node) {
-	for _, o := range all {
-		f.documents = append(slices.DeleteFunc(f.documents, func(d *yaml.Node) bool {
-			return text(d, "kind") == text(o, "kind") && text(d, "metadata", "name") == text(o, "metadata", "name")
-		}), o)
-	}
-}
-
-// write encodes documents with the input's line endings.
-func (f *manifestFile) write(w io.Writer, all []*yaml.Node) error {
-	var out bytes.Buffer
-	encoder := yaml.NewEncoder(&out)
-	encoder.SetIndent(2)
-	for _, d := range all {
-		if err := encoder.Encode(d); err != nil {
-			return err
-		}
-	}
-	if err := encoder.Close(); err != nil {
-		return err
-	}
-	content := out.Bytes()
-	if f.crlf {
-		content = bytes.ReplaceAll(content, []byte("\n"), []byte("\r\n"))
-	}
-	_, err := w.Write(content)
-	return err
 }

@@ -60,7 +60,7 @@ func (w *workload) keepKEDAOnKafka() error {
 			switch {
 			case brokers == "":
 			case !w.rewires:
-				w.note("Warning: KEDA cannot reach the sidecar. In the ScaledObject %s, replace %s with "+
+				w.warn("KEDA cannot reach the sidecar. In the ScaledObject %s, replace %s with "+
 					"bootstrapServers: %s.", name, fromEnv, brokers)
 			case !w.Full:
 				return fmt.Errorf("KEDA would read the sidecar's loopback address through %s in the ScaledObject %s, "+
@@ -113,11 +113,11 @@ func (w *workload) noteNeighbours() {
 	w.noteCPUScalers()
 
 	if text(w.spec(), "hostNetwork") == "true" {
-		w.note("Warning: with hostNetwork, only one sidecar fits on a node, anything on that node can use it, " +
+		w.warn("with hostNetwork, only one sidecar fits on a node, anything on that node can use it, " +
 			"and it needs dnsPolicy: ClusterFirstWithHostNet to find its peers.")
 	}
 	if w.isGuaranteed() && !requestsEqualLimits(w.Requests, w.Limits) {
-		w.note("Warning: the sidecar makes this Guaranteed pod Burstable. To prevent that, pass " +
+		w.warn("the sidecar makes this Guaranteed pod Burstable. To prevent that, pass " +
 			"--requests cpu=500m,memory=256Mi --limits cpu=500m,memory=256Mi.")
 	}
 }
@@ -154,7 +154,7 @@ func (w *workload) noteNetworkPolicies() {
 	if len(directions) > 1 {
 		traffic = "both"
 	}
-	w.note("Warning: the NetworkPolicy %s may keep the sidecars from reaching each other. "+
+	w.warn("the NetworkPolicy %s may keep the sidecars from reaching each other. "+
 		"Pass --full --default-deny %s.", strings.Join(names, " or "), traffic)
 }
 
@@ -185,7 +185,7 @@ func (w *workload) noteDapr() {
 	for _, component := range w.daprComponents() {
 		brokers := text(named(items(component, "spec", "metadata"), "brokers"), "value")
 		if !w.overlap([]string{brokers}, []string{w.ClientAddr}) {
-			w.note("Warning: the Dapr Component %s has the brokers' address, so Dapr bypasses the sidecar. "+
+			w.warn("the Dapr Component %s has the brokers' address, so Dapr bypasses the sidecar. "+
 				"Give this application its own Component, with scopes, and with brokers: %s.",
 				text(component, "metadata", "name"), w.ClientAddr)
 		}
@@ -199,7 +199,7 @@ func (w *workload) noteCPUScalers() {
 		metrics := items(scaler, "spec", "metrics")
 		isCPU := func(metric *yaml.Node) bool { return text(metric, "resource", "name") == "cpu" }
 		if len(metrics) == 0 || slices.ContainsFunc(metrics, isCPU) {
-			w.note("Warning: the HorizontalPodAutoscaler %s will count the sidecar's CPU and its request too. "+
+			w.warn("the HorizontalPodAutoscaler %s will count the sidecar's CPU and its request too. "+
 				"Use a ContainerResource metric.", text(scaler, "metadata", "name"))
 		}
 	}

@@ -226,14 +226,14 @@ func (w *workload) noteUncertainChanges() {
 		return slices.ContainsFunc(w.changes(), func(m *mention) bool { return m.kind == kind })
 	}
 	if changesKind(hostOnly) && !changesKind(portOnly) {
-		w.note("Warning: found the broker's host, but not its port. Change the port to %s by hand.",
+		w.warn("found the broker's host, but not its port. Change the port to %s by hand.",
 			settings.PortOf(w.ClientAddr))
 	}
 
 	addresses := filter(w.changes(), (*mention).isAddress)
 	hidden := filter(addresses, func(m *mention) bool { return m.setting.hidden && !m.isGuess() })
 	if len(hidden) > 0 && len(addresses) > 1 {
-		w.note("Warning: these values cannot be read. If one is another cluster, add its ConfigMap or Secret "+
+		w.warn("these values cannot be read. If one is another cluster, add its ConfigMap or Secret "+
 			"to the input:\n%s", listMentions(hidden))
 	}
 }

@@ -214,12 +214,12 @@ func (w *workload) noteSecurity() {
 	switch {
 	case w.Login.File == "":
 		if hint := w.findSecurityHint(); hint != "" {
-			w.note("Warning: Kafka may need TLS or a login (%s). If so, pass --upstream-config FILE: "+
+			w.warn("Kafka may need TLS or a login (%s). If so, pass --upstream-config FILE: "+
 				"see docs/guides/logins.md#on-kubernetes.", hint)
 		}
 		return
 	case !w.Login.MayUseTLS() && w.showsTLS():
-		w.note("Warning: Kafka seems to need TLS, but %s does not use it. Check its security.protocol.",
+		w.warn("Kafka seems to need TLS, but %s does not use it. Check its security.protocol.",
 			w.Login.File)
 	}
 
@@ -237,10 +237,10 @@ func (w *workload) noteSecurity() {
 	isStated := slices.ContainsFunc(protocols, func(m *mention) bool { return m.partOf == nil })
 	switch {
 	case len(manual) > 0:
-		w.note("Warning: change the application's security protocol by hand to %s, together with its address:\n%s",
+		w.warn("change the application's security protocol by hand to %s, together with its address:\n%s",
 			wanted, listMentions(manual))
 	case mustChange && !isStated:
-		w.note("Warning: the application's security protocol is not in the input. Before you apply this, "+
+		w.warn("the application's security protocol is not in the input. Before you apply this, "+
 			"change it by hand to %s, or the application cannot connect to the sidecar.", wanted)
 	}
 }

@@ -33,7 +33,8 @@ func findWorkloads(file *manifestFile) (found []*workload, err error) {
 			others = append(others, cmp.Or(w.Kind, "an object without a kind"))
 			continue
 		case w.Name == "" || len(items(w.spec(), "containers")) == 0:
-			return nil, fmt.Errorf("the %s at line %d has no name or no pod template", w.Kind, root(o).Line)
+			return nil, fmt.Errorf("%s: the %s at line %d has no name or no pod template",
+				file.origins[o].file, w.Kind, root(o).Line)
 		}
 
 		w.APIVersion = text(o, "apiVersion")

@@ -29,10 +29,10 @@ func (w *workload) checkSideEffects() error {
 // noteSideEffects warns about the connections that the changes might also affect.
 func (w *workload) noteSideEffects() {
 	if addresses := w.losingProtocol(); len(addresses) > 0 {
-		w.note("Warning: check that these do not use the protocol that --rewire changes:\n%s", listMentions(addresses))
+		w.warn("check that these do not use the protocol that --rewire changes:\n%s", listMentions(addresses))
 	}
 	if dependents := w.dependents(); len(dependents) > 0 {
-		w.note("Warning: these use a variable that --rewire changes. Write them without it:\n%s",
+		w.warn("these use a variable that --rewire changes. Write them without it:\n%s",
 			listMentions(dependents))
 	}
 }

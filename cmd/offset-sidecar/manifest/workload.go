@@ -52,12 +52,7 @@ type workload struct {
 	input    *manifestFile
 	object   *yaml.Node
 	mentions []*mention
-	notes    string // for stderr
-}
-
-// note adds a line or a paragraph to the notes for the user.
-func (w *workload) note(format string, args ...any) {
-	w.notes += strings.TrimSuffix(fmt.Sprintf(format, args...), "\n") + "\n"
+	report
 }
 
 // podPath returns the path of the pod template, followed by path.

@@ -163,6 +163,11 @@ func clone(node *yaml.Node) *yaml.Node {
 	return &copied
 }
 
+// equal reports whether two nodes have the same content in the same order, however it is written.
+func equal(a, b *yaml.Node) bool {
+	return a.Value == b.Value && a.ShortTag() == b.ShortTag() && slices.EqualFunc(a.Content, b.Content, equal)
+}
+
 // merge applies patch like 'kubectl patch', except that it prepends new list items, so that the sidecar starts before
 // init containers that may need it.
 func merge(object, patch *yaml.Node) {
