@@ -52,6 +52,8 @@ type Config struct {
 	Tracer          *tracing.Tracer // nil disables tracing
 	RecordLinks     bool            // link commit spans to the traces of fetched records; requires Tracer
 	CheckACLs       bool            // clients must log in, and have only their own upstream permissions (acls.go)
+	// Filter limits the clients of a backfill worker, and requires that Topic is nil. Other sidecars have none.
+	Filter Filter
 	// View builds a report for a client (view.go). If it is nil, none is served.
 	View func(ctx context.Context, view api.View, group string, mayDescribe api.ViewACL) api.ViewResult
 	// Imports reports whether a group must start from its upstream offsets (nologin.go). If it is nil, none must.

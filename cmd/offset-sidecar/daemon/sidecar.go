@@ -213,6 +213,7 @@ func (s *Sidecar) openProxy() error {
 		Dial:             security.Dialer(new(net.Dialer).DialContext),
 		Authenticate:     login,
 		CheckACLs:        c.CheckACLs,
+		Filter:           c.Filter,
 		View:             s.view,
 		Imports:          imports,
 		RequireImport:    s.config.Mirror.RequireImport,

@@ -55,6 +55,8 @@ type Config struct {
 		MaxConnections   int
 		UpstreamTimeout  time.Duration
 		ConsumerProtocol bool // whether KIP-848 may be advertised
+
+		Filter proxy.Filter // set for a backfill worker; has no flag
 	}
 	Coordinator    coordinator.Config
 	Mirror         mirror.Config
