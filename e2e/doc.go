@@ -12,6 +12,7 @@
 //	migration     adopting and handing over running groups
 //	transactions  offsets that are committed in transactions
 //	seek          live seeks and pauses
+//	backfill      extra workers that process a range of offsets
 //	cluster       failover, network partitions, rollouts, upgrades and recovery
 //	security      ACLs, TLS and peer authentication
 //	proxy         listeners, bad requests, broker outages and __consumer_offsets

@@ -1,8 +1,15 @@
 package proxy
 
 import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -15,10 +22,101 @@ type Filter interface {
 
 	// Inspects reports whether requests with this API key must pass Admit.
 	Inspects(key kmsg.Key) bool
-	// Admit reports whether a request may follow its route. req is valid only during the call.
-	Admit(req kmsg.Request) bool
+	// Admit reports whether a request may follow its route. req is valid only during the call, and is nil if it
+	// cannot be decoded.
+	Admit(key kmsg.Key, req kmsg.Request) bool
 
 	// Fetch changes a request before the broker gets it. The function that it returns changes the response, and returns
 	// how long to delay it.
 	Fetch(req *kmsg.FetchRequest) func(*kmsg.FetchResponse) time.Duration
+}
+
+// errFiltered closes the connection of a request that the Filter has not admitted.
+var errFiltered = errors.New("the request is not allowed in a backfill")
+
+// filterRequest shows the next request to the Filter, and reports whether that has dealt with it. Otherwise the request
+// stays in the buffer.
+func (c *conn) filterRequest(h wire.RequestHeader, total int) (handled bool, err error) {
+	filter := c.proxy.config.Filter
+	key := kmsg.Key(h.APIKey)
+	if key != kmsg.Fetch && !filter.Inspects(key) {
+		return false, nil
+	}
+
+	var req kmsg.Request
+	if total <= int(c.proxy.config.MaxGroupFrame) {
+		if err := c.in.fill(total); err != nil {
+			return false, err
+		}
+		req = request{RequestHeader: h, frame: c.in.buffered()[4:total]}.decode()
+	}
+	if fetch, ok := req.(*kmsg.FetchRequest); ok {
+		return true, c.sendFilteredFetch(h, fetch, total)
+	}
+	if filter.Admit(key, req) {
+		return false, nil
+	}
+
+	// After a mere disconnect, a transactional producer would keep its application from stopping.
+	if producer, ok := req.(*kmsg.InitProducerIDRequest); ok && c.reserve(0) {
+		denial := producer.ResponseKind().(*kmsg.InitProducerIDResponse)
+		denial.ErrorCode = kerr.TransactionalIDAuthorizationFailed.Code
+		c.in.take(total)
+		c.push(slot{apiKey: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID, response: denial})
+		return true, nil
+	}
+	return true, errFiltered
+}
+
+// sendFilteredFetch consumes a Fetch, and sends the broker what the Filter makes of it.
+func (c *conn) sendFilteredFetch(h wire.RequestHeader, req *kmsg.FetchRequest, total int) error {
+	if !c.reserve(total) {
+		return net.ErrClosed
+	}
+	s := slot{
+		kind:          slotFiltered,
+		apiKey:        h.APIKey,
+		version:       h.APIVersion,
+		correlation:   h.CorrelationID,
+		maxWait:       millis(req.MaxWaitMillis),
+		retainedBytes: total,
+		span:          c.proxy.traceData(h, c.bufferedBody(h, total)),
+	}
+	s.filterResponse = c.proxy.config.Filter.Fetch(req)
+
+	frame := replaceBody(h, c.in.buffered()[:total], req)
+	c.in.take(total)
+	return c.sendToPrimary(s, frame)
+}
+
+// respondFiltered passes a broker's Fetch response through the Filter.
+func (c *conn) respondFiltered(s *slot) error {
+	up := s.upstream
+	size, err := c.awaitResponseHeader(s)
+	if err != nil {
+		return c.handleNoResponse(s, err)
+	}
+	up.noAcks.confirmUpTo(s.noAckSentBefore)
+
+	if size > int(c.proxy.config.MaxFrame) {
+		return badResponseError(fmt.Errorf("%d bytes of records exceed the limit of %d", size, c.proxy.config.MaxFrame))
+	}
+	frame, err := c.readWholeResponse(up, 4+size)
+	if err != nil {
+		return c.handleClosed(s, err)
+	}
+	c.proxy.metrics.Add(tracing.CopiedBytes, int64(len(frame)))
+	response, err := wire.DecodeResponse(s.apiKey, s.version, frame[4:])
+	if err != nil {
+		return badResponseError(err)
+	}
+
+	if err := c.flush(); err != nil {
+		return err
+	}
+	delay := s.filterResponse(response.(*kmsg.FetchResponse))
+	c.out = wire.AppendResponse(slices.Grow(c.out, len(frame)), s.correlation, response)
+	up.requestDone()
+	c.pause(delay)
+	return nil
 }

@@ -30,11 +30,7 @@ func (c *conn) readRequests() {
 	defer c.onExit("readRequests")
 	defer c.in.free()
 
-	var err error
-	for err == nil {
-		err = c.readRequest()
-	}
-
+	err := c.readUntilError()
 	c.logProtocolError(err)
 	c.session.drop()
 	c.proxy.clients.closed(&c.registration, c.session.client.Session, c.endedByClient(err), time.Now())
@@ -50,6 +46,19 @@ func (c *conn) readRequests() {
 		c.pause(c.proxy.config.UpstreamTimeout)
 	}
 	c.close()
+}
+
+// readUntilError reads one request after another, and returns why it has stopped.
+func (c *conn) readUntilError() (err error) {
+	if filter := c.proxy.config.Filter; filter != nil {
+		filter.Connected()
+		defer filter.Disconnected()
+	}
+
+	for err == nil {
+		err = c.readRequest()
+	}
+	return err
 }
 
 // logProtocolError logs and counts err if it is a protocolError, and reports whether it was.
@@ -90,6 +99,12 @@ func (c *conn) readRequest() error {
 		return net.ErrClosed
 	}
 	c.proxy.metrics.Request(h.APIKey)
+
+	if c.proxy.config.Filter != nil {
+		if handled, err := c.filterRequest(h, total); handled || err != nil {
+			return err
+		}
+	}
 
 	// Requests that are not for the upstream are read whole anyway, and dispatch inspects them.
 	if r.inspect != nil && r.toUpstream() {

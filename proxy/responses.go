@@ -211,6 +211,8 @@ func (c *conn) respond(s *slot) error {
 		return c.respondFromCoordinator(s)
 	case slotRelayed:
 		return c.respondFromBroker(s)
+	case slotFiltered:
+		return c.respondFiltered(s)
 	case slotVersions:
 		return c.respondWithVersions(s)
 	case slotTopic:

@@ -18,6 +18,7 @@ const (
 	slotLocal       slotKind = iota // already in slot.response
 	slotCoordinator                 // the coordinator, through slot.call
 	slotRelayed                     // a broker, through slot.upstream
+	slotFiltered                    // likewise, after slot.filterResponse (filter.go)
 	slotVersions                    // the proxy, once the dial has fetched the upstream's versions
 	slotTopic                       // the local offsets topic
 	slotProbe                       // a broker; the response is for the reader, not the client (acls.go)
@@ -47,6 +48,7 @@ type slot struct {
 	request         []byte // the whole frame, if any broker can serve it or txn is set
 	span            *tracing.Span
 	turn            *txnTurn // set for a transactional Produce or a TxnOffsetCommit
+	filterResponse  func(*kmsg.FetchResponse) (delay time.Duration)
 }
 
 // mayGoElsewhere reports whether another broker can serve the request, provided that the first has not executed it.

@@ -20,12 +20,13 @@ func spanName(name string, kind trace.SpanKind) SpanName {
 
 // The spans other than request spans (see requestSpan). Each comment starts with the package that creates the span.
 var (
-	SpanForward     = spanName("forward", trace.SpanKindClient)       // proxy: forwarding a request to the active sidecar
-	SpanAppend      = spanName("raft append", trace.SpanKindInternal) // coordinator: replicating the records of one or more requests
-	SpanReadBarrier = spanName("read fence", trace.SpanKindInternal)  // coordinator: a read barrier, in which the voters confirm leadership
-	SpanReplicate   = spanName("replicate", trace.SpanKindClient)     // replicate: sending records to a peer, until they are on its disk
-	SpanStoreWrite  = spanName("store write", trace.SpanKindInternal) // replicate: writing records, and syncing them unless --fsync is never
-	SpanRebalance   = spanName("rebalance", trace.SpanKindInternal)   // coordinator: one rebalance, from trigger to assignment
+	SpanForward     = spanName("forward", trace.SpanKindClient)         // proxy: forwarding a request to the active sidecar
+	SpanAppend      = spanName("raft append", trace.SpanKindInternal)   // coordinator: replicating the records of one or more requests
+	SpanReadBarrier = spanName("read fence", trace.SpanKindInternal)    // coordinator: a read barrier, in which the voters confirm leadership
+	SpanReplicate   = spanName("replicate", trace.SpanKindClient)       // replicate: sending records to a peer, until they are on its disk
+	SpanStoreWrite  = spanName("store write", trace.SpanKindInternal)   // replicate: writing records, and syncing them unless --fsync is never
+	SpanRebalance   = spanName("rebalance", trace.SpanKindInternal)     // coordinator: one rebalance, from trigger to assignment
+	SpanBackfill    = spanName("backfill part", trace.SpanKindInternal) // worker: one attempt at a part
 )
 
 // The span attributes. Each comment starts with the spans that have it. The messaging.* keys come from the
@@ -58,6 +59,8 @@ const (
 	AttrCause         = attribute.Key("offset_sidecar.cause")               // rebalances: the trigger
 	AttrCauseText     = attribute.Key("offset_sidecar.words")               // rebalance cause events: a description of the cause
 	AttrRequests      = attribute.Key("offset_sidecar.requests")            // raft append: number of requests in the batch
+	AttrPart          = attribute.Key("offset_sidecar.backfill.part")       // backfill part: its index, from 0
+	AttrOffsets       = attribute.Key("offset_sidecar.backfill.offsets")    // backfill part: its size
 )
 
 // The span events. A rebalance span also has one event per cause, named after the cause.

@@ -8,6 +8,8 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/groups"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/local"
@@ -58,6 +60,8 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 			"list the cluster's sidecars with their roles, replication lag and addresses",
 			local.Members, subcommand.ViewFlags()),
 		groups.Command(p),
+		backfill.Command(p),
+		worker.Command(p, l.openWorkerSidecar),
 		p.NewCommand("doctor",
 			"check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
 			checks.Doctor, subcommand.Flags("run"), checks.DoctorFlags, subcommand.OutputFlag),

@@ -39,7 +39,7 @@ type KafkaConfig struct {
 	Heap       string            // defaults to 512m, or 320m each for several brokers
 	Defaults   bool              // keep Kafka's own values for the settings in shortcuts
 	Tuned      bool              // use the full JIT compiler and G1, for benchmarks
-	SecurePort int               // adds a SASL_SSL listener on localhost to a single broker; configure it in Props
+	SecurePort int               // adds SASL_SSL listeners on localhost from this port on; configure them in Props
 	SASLPort   int               // adds SASL_PLAINTEXT listeners from this port on, one per broker; configure them in Props
 	Redpanda   bool              // put a Redpanda stand-in in front of the brokers; Addrs returns its address
 }
@@ -274,7 +274,11 @@ func (k *Kafka) properties(b *Broker, dir string) []byte {
 		p["broker.heartbeat.interval.ms"] = "500"
 	}
 	if k.config.SecurePort > 0 {
-		secured := fmt.Sprintf(",SASL_SSL://%s:%d", b.host("localhost"), k.config.SecurePort)
+		port := k.config.SecurePort
+		if b.Namespace() == nil {
+			port += b.ID - 1
+		}
+		secured := fmt.Sprintf(",SASL_SSL://%s:%d", b.host("localhost"), port)
 		p["listeners"] += secured
 		p["advertised.listeners"] += secured
 		p["listener.security.protocol.map"] += ",SASL_SSL:SASL_SSL"

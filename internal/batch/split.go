@@ -30,6 +30,7 @@ type Batch struct {
 	Newest      time.Time // the latest timestamp
 	IsMarker    bool      // it ends a transaction, and consumers do not receive it
 	IsAborted   bool      // known only for a fetch with read_committed
+	IsLegacy    bool      // it has the older format, and can hold records before First
 
 	count           int64
 	producerID      int64
@@ -39,6 +40,12 @@ type Batch struct {
 
 // IsContiguous reports whether the batch is known to have a record at each of its offsets. Compaction leaves holes.
 func (b Batch) IsContiguous() bool { return b.count == b.Last-b.First+1 }
+
+// Bytes returns the batch as it is in a response.
+func (b Batch) Bytes() []byte { return b.encoded }
+
+// Count returns the number of records, or 0 if the batch has the older format.
+func (b Batch) Count() int64 { return b.count }
 
 // Split returns a partition's batches. A response may end in a partial batch, which is left out.
 func Split(partition *kmsg.FetchResponseTopicPartition) iter.Seq[Batch] {
@@ -69,7 +76,7 @@ func parseHeader(encoded []byte) Batch {
 	var header kmsg.RecordBatch
 	if err := header.ReadFrom(encoded); err != nil || header.Magic != currentMagic {
 		offset := int64(binary.BigEndian.Uint64(encoded))
-		return Batch{First: offset, Last: offset, encoded: encoded}
+		return Batch{First: offset, Last: offset, IsLegacy: true, encoded: encoded}
 	}
 	return Batch{
 		First:           header.FirstOffset,

@@ -2,6 +2,7 @@ package batch
 
 import (
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -75,6 +76,25 @@ func (d *Decoder) Tail(
 	}
 	isAtEnd := p.LastStableOffset >= 0 && from >= p.LastStableOffset
 	return records, next, next > from || isAtEnd
+}
+
+// LastOffset returns the offset of b's last record that is at or after from, and before stop. If b cannot be decoded,
+// it assumes a record at each offset.
+func (d *Decoder) LastOffset(b Batch, from, stop int64) (last int64, found bool) {
+	if !b.IsContiguous() {
+		if records, err := d.Records(b, from); err == nil {
+			for _, r := range slices.Backward(records) {
+				if r.Offset < stop {
+					return r.Offset, true
+				}
+			}
+			return 0, false
+		}
+	}
+
+	last = min(b.Last, stop-1)
+	startsInTime := b.IsLegacy || b.First < stop
+	return last, startsInTime && last >= from
 }
 
 // recordsOf returns a batch's records from an offset on. It decodes the batch only to find the holes of compaction.

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 const module = "github.com/offset-sidecar/offset-sidecar"
 
 // stateMachines get the time, ids and topics as input, so that scripts and simulations can replay them.
-const stateMachines = "./coordinator/group ./coordinator/ownership ./proxy/acl"
+const stateMachines = "./coordinator/group ./coordinator/ownership ./proxy/acl ./cmd/offset-sidecar/backfill/part"
 
 // prohibitions lists direct imports that would break the architecture. The patterns are those of the go command.
 // except exempts some of the packages, and allowed some of the imports.

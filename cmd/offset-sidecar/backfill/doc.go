@@ -1,0 +1,6 @@
+// Package backfill implements 'backfill', which processes a range file with several workers on this machine.
+//
+// It subtracts the finished ranges from the file (ledger.go), splits the rest into parts, and prints the plan
+// (plan.go). Each attempt at a part is a 'worker run' process (process.go). One loop starts them, repeats the parts that
+// fail, and records the others (launcher.go). Package part decides whether a part is done.
+package backfill

@@ -1,0 +1,80 @@
+package part
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// none stands for an offset that does not exist.
+const none = -1
+
+// cursor is the progress in one range.
+type cursor struct {
+	rangefile.Range
+
+	// next is the offset after the last batch that was delivered. Everything from Start up to it has been delivered.
+	next int64
+	// isDelivered is set once the range has no more batches. If compaction has removed its end, next is below Stop.
+	isDelivered bool
+	// lastRecord is the offset of the last delivered record of the range that a consumer receives, or none.
+	lastRecord int64
+	// hasRecordAfter is set once such a record beyond the range has been delivered.
+	hasRecordAfter bool
+
+	lastFetch   int64 // the offset in the latest Fetch
+	lastCommit  int64 // the offset in the latest OffsetCommit, which may have been rejected; or none
+	committed   int64 // the application's committed offset, or none
+	committedAt time.Time
+
+	// From the broker's latest response.
+	end, lastStable int64
+	fetchError      error
+}
+
+func newCursor(r rangefile.Range) *cursor {
+	return &cursor{
+		Range:      r,
+		next:       r.Start,
+		lastRecord: none,
+		lastFetch:  r.Start,
+		lastCommit: none,
+		committed:  none,
+		end:        r.Stop,
+		lastStable: r.Stop,
+	}
+}
+
+func (c *cursor) name() string { return phrase.Partition(c.Topic, c.Partition) }
+
+// isOneShort reports whether the committed offset is that of the range's last record. Either the application has not
+// processed that record, or it commits the offsets of records instead of the next ones.
+func (c *cursor) isOneShort() bool { return c.isDelivered && c.committed == c.lastRecord }
+
+// isFinished reports whether a range is delivered, and its last record committed.
+func (m *Machine) isFinished(c *cursor) bool {
+	if !c.isDelivered {
+		return false
+	}
+	if m.options.AcceptLastOffset && c.isOneShort() {
+		return true
+	}
+	return c.lastRecord == none || c.committed > c.lastRecord
+}
+
+func (m *Machine) firstUnfinished() *cursor {
+	for _, c := range m.cursors {
+		if !m.isFinished(c) {
+			return c
+		}
+	}
+	return nil
+}
+
+// cursorOf returns the cursor of a partition, or nil if it is not in the part. A request has a topic's name or its id.
+func (m *Machine) cursorOf(topic string, id rangefile.TopicID, partition int32) *cursor {
+	return m.byPartition[group.Partition{Topic: cmp.Or(topic, m.topicNames[id]), Index: partition}]
+}

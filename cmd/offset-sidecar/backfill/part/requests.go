@@ -1,0 +1,147 @@
+package part
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// What an application must not do in a worker.
+const (
+	usesTransactions = "uses transactions, which would fence production's producers"
+	usesStreams      = "uses Kafka Streams, whose state it would share with production"
+	usesShareGroups  = "uses a share group, in which it would take records from production"
+	changesGroups    = "deletes or configures a group"
+)
+
+// forbidden has the requests that are refused whatever their content.
+var forbidden = map[kmsg.Key]string{
+	kmsg.AddPartitionsToTxn:                    usesTransactions,
+	kmsg.AddOffsetsToTxn:                       usesTransactions,
+	kmsg.EndTxn:                                usesTransactions,
+	kmsg.WriteTxnMarkers:                       usesTransactions,
+	kmsg.TxnOffsetCommit:                       usesTransactions,
+	kmsg.ShareGroupHeartbeat:                   usesShareGroups,
+	kmsg.ShareFetch:                            usesShareGroups,
+	kmsg.ShareAcknowledge:                      usesShareGroups,
+	kmsg.AlterShareGroupOffsets:                usesShareGroups,
+	kmsg.DeleteShareGroupOffsets:               usesShareGroups,
+	kmsg.StreamsGroupHeartbeat:                 usesStreams,
+	kmsg.StreamsGroupTopologyDescriptionUpdate: usesStreams,
+	kmsg.DeleteGroups:                          changesGroups,
+	kmsg.OffsetDelete:                          changesGroups,
+}
+
+// Inspects reports whether requests with this key must pass [Machine.Admit].
+func Inspects(key kmsg.Key) bool {
+	switch key {
+	case kmsg.InitProducerID, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.LeaveGroup, kmsg.ConsumerGroupHeartbeat,
+		kmsg.OffsetCommit, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs:
+		return true
+	}
+	return forbidden[key] != ""
+}
+
+// Admit reports whether a request may be executed, and fails the part if not. req is nil if it could not be decoded.
+// If the request joins a group other than the part's, the caller must pause that group first.
+func (m *Machine) Admit(key kmsg.Key, req kmsg.Request) (pauseGroup string, ok bool) {
+	if reason := cmp.Or(forbidden[key], objection(req)); reason != "" {
+		m.failf(Unsupported, "the application %s; its %s request was refused, and did not reach Kafka",
+			reason, key.Name())
+		return "", false
+	}
+
+	switch req := req.(type) {
+	case *kmsg.JoinGroupRequest:
+		return m.noteJoin(req.Group), true
+	case *kmsg.LeaveGroupRequest:
+		m.noteLeave(req.Group)
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		if req.MemberEpoch == 0 {
+			return m.noteJoin(req.Group), true
+		}
+		if req.MemberEpoch < 0 {
+			m.noteLeave(req.Group)
+		}
+	case *kmsg.OffsetCommitRequest:
+		if req.Group == m.group {
+			m.checkCommit(req)
+		}
+	}
+	return "", true
+}
+
+// objection returns what is wrong with the content of a request, or "".
+func objection(req kmsg.Request) string {
+	switch req := req.(type) {
+	case nil:
+		return "sends a request that the worker cannot read"
+	case *kmsg.InitProducerIDRequest:
+		if req.TransactionalID != nil {
+			return usesTransactions
+		}
+	case *kmsg.JoinGroupRequest:
+		if req.ProtocolType != "consumer" {
+			return fmt.Sprintf("uses the group protocol %q, which cannot be paused", req.ProtocolType)
+		}
+		for _, p := range req.Protocols {
+			if p.Name == quirks.StreamsAssignor {
+				return usesStreams
+			}
+		}
+	case *kmsg.SyncGroupRequest:
+		for _, a := range req.GroupAssignment {
+			if _, ok := quirks.DecodeAssignment(a.MemberAssignment); !ok && len(a.MemberAssignment) > 0 {
+				return "assigns partitions in a format of its own, which cannot be paused"
+			}
+		}
+	case *kmsg.AlterConfigsRequest:
+		for _, r := range req.Resources {
+			if api.IsGroupConfig(r.ResourceType) {
+				return changesGroups
+			}
+		}
+	case *kmsg.IncrementalAlterConfigsRequest:
+		for _, r := range req.Resources {
+			if api.IsGroupConfig(r.ResourceType) && api.ViewOf(req) == "" {
+				return changesGroups
+			}
+		}
+	}
+	return ""
+}
+
+func (m *Machine) noteJoin(id string) (pauseGroup string) {
+	if id == m.group {
+		m.sawJoin = true
+		return ""
+	}
+	m.otherGroups[id] = true
+	return id
+}
+
+func (m *Machine) noteLeave(id string) {
+	if id == m.group {
+		m.loseMember("a consumer left the group")
+	}
+}
+
+// checkCommit fails the part if a commit covers records that have not been delivered.
+func (m *Machine) checkCommit(req *kmsg.OffsetCommitRequest) {
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			c := m.cursorOf(t.Topic, t.TopicID, p.Partition)
+			if c == nil {
+				continue
+			}
+			c.lastCommit = p.Offset
+			if p.Offset > c.next {
+				m.failf(Skipped, "the application committed offset %d of %s, but has fetched only up to %d: "+
+					"it seeks by itself, or the records have expired", p.Offset, c.name(), c.next)
+			}
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package backfill
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/part"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
+)
+
+// workerVariable has a number that no two running copies of the application share, for their ports and files.
+const workerVariable = "OFFSET_SIDECAR_WORKER"
+
+// process is a worker that makes one attempt at a part.
+type process struct {
+	index    int // of the part
+	number   int // of the worker
+	dir      string
+	cmd      *exec.Cmd
+	lifeline io.Closer     // its stdin; the worker stops when that closes
+	status   worker.Status // the last one read
+	heardAt  time.Time     // when that was new
+}
+
+// startProcess starts a worker, which is sent to l.exits once it has exited.
+func (l *launcher) startProcess(index, number int) (*process, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp(l.dir, "worker")
+	if err != nil {
+		return nil, err
+	}
+
+	cmd := exec.Command(self, l.workerArgs(index, dir)...)
+	cmd.Env = append(l.invocation.Environ(), fmt.Sprintf("%s=%d", workerVariable, number))
+	stdout, flushStdout := l.output.share(l.invocation.Stdout)
+	stderr, flushStderr := l.output.share(l.invocation.Stderr)
+	cmd.Stdout = stdout
+	cmd.Stderr = stderr
+	// The children of a killed worker may keep the output open.
+	cmd.WaitDelay = 5 * time.Second
+	// Ctrl-C must reach only the launcher, or the workers would seem to fail.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+
+	p := &process{index: index, number: number, dir: dir, cmd: cmd}
+	if p.lifeline, err = cmd.StdinPipe(); err != nil {
+		return nil, err
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	go func() {
+		_ = cmd.Wait()
+		flushStdout()
+		flushStderr()
+		l.exits <- p
+	}()
+	return p, nil
+}
+
+func (l *launcher) workerArgs(index int, dir string) []string {
+	args := []string{
+		"worker", "run", l.rangesPath(),
+		"--parts", strconv.Itoa(l.request.parts), "--index", strconv.Itoa(index), "--state-dir", dir,
+		"--listen", "127.0.0.1:0", "--http", "127.0.0.1:0",
+	}
+	if !l.config.IsSet("log-level") {
+		args = append(args, "--log-level=warn")
+	}
+	for _, name := range worker.SharedSettings {
+		if l.config.IsSet(name) {
+			args = append(args, "--"+name+"="+l.config.Origins[name].Value)
+		}
+	}
+	return slices.Concat(args, l.options.Args(), []string{"--"}, l.command)
+}
+
+// failure returns why a worker that has exited has not done its part, or nil.
+func (p *process) failure() *part.Failure {
+	if p.status.Phase == part.Done && p.cmd.ProcessState.Success() {
+		return nil
+	}
+	return cmp.Or(p.status.Failure, part.Failuref(part.Interrupted, "the worker ended (%v)", p.cmd.ProcessState))
+}
+
+// killApplication kills the application, unless the worker has reported its end.
+func (p *process) killApplication() {
+	if p.status.ProcessGroup > 0 {
+		_ = syscall.Kill(-p.status.ProcessGroup, syscall.SIGKILL)
+	}
+}
+
+// killIfFrozen kills a worker that has stopped reporting in the middle of its part.
+func (p *process) killIfFrozen() {
+	shouldReport := !p.heardAt.IsZero() && !p.status.Phase.IsFinal()
+	if shouldReport && time.Since(p.heardAt) > worker.MaxSilence {
+		_ = p.cmd.Process.Kill()
+	}
+}

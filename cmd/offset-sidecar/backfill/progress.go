@@ -1,0 +1,61 @@
+package backfill
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// paceSamples is the number of progress reports over which the speed is averaged.
+const paceSamples = 24
+
+type sample struct {
+	at        time.Time
+	committed int64
+}
+
+// pace has the recent progress, oldest first.
+type pace []sample
+
+// add records a sample, and returns the records per second, or 0 if that is not known.
+func (p *pace) add(newest sample) float64 {
+	// The progress of a part that has failed is gone, and so is the meaning of the samples that include it.
+	if n := len(*p); n > 0 && newest.committed < (*p)[n-1].committed {
+		*p = nil
+	}
+	*p = append((*p)[max(0, len(*p)-paceSamples):], newest)
+
+	oldest := (*p)[0]
+	if newest.committed == oldest.committed {
+		return 0
+	}
+	return float64(newest.committed-oldest.committed) / newest.at.Sub(oldest.at).Seconds()
+}
+
+func (l *launcher) describeProgress(now time.Time) string {
+	if l.joinedAt.IsZero() {
+		return fmt.Sprintf("Waiting for the application to join group %s through the first worker.", phrase.Group(l.group))
+	}
+	if len(l.pace) == 0 {
+		l.pace.add(sample{at: l.joinedAt})
+	}
+
+	total := l.remaining.Count()
+	committed := l.doneRecords
+	for _, p := range l.running {
+		committed += p.status.Committed
+	}
+	rate := l.pace.add(sample{now, committed})
+
+	text := fmt.Sprintf("%s of %s committed (%d%%), %d of %s done", phrase.Thousands(committed), records(total),
+		100*committed/total, l.doneParts, phrase.Quantity(len(l.parts), "part"))
+	switch {
+	case committed == total:
+		return fmt.Sprintf("%s; only the final wait (%v) is remaining.", text, l.options.FinalWait)
+	case rate > 0:
+		left := timeFor(total-committed, rate) + l.options.FinalWait
+		return fmt.Sprintf("%s; %.0f a second, about %s remaining.", text, rate, phrase.Duration(left))
+	}
+	return text + "."
+}

@@ -1,0 +1,96 @@
+// Package tuning has the options of a backfill worker. 'backfill' and 'manifest --backfill' accept them as flags, and
+// pass them on to 'worker'.
+package tuning
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/part"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/urfave/cli/v2"
+)
+
+// Options are the values of Flags.
+type Options struct {
+	part.Options
+	Force bool
+}
+
+var defaults = part.Options{FinalWait: 30 * time.Second, JoinTimeout: 90 * time.Second, StallTimeout: 10 * time.Minute}
+
+// Flags are the flags that Parse reads.
+var Flags = []cli.Flag{
+	&cli.IntFlag{
+		Name: "rate", DefaultText: "no limit",
+		Usage: "limit each worker to `N` records per second",
+	},
+	&cli.DurationFlag{
+		Name: "final-wait", Value: defaults.FinalWait,
+		Usage: "`TIME` that the application gets to finish its work after its last commit, before SIGTERM",
+	},
+	&cli.DurationFlag{
+		Name: "join-timeout", Value: defaults.JoinTimeout,
+		Usage: "give up if the application has not joined its group through the worker within `TIME`",
+	},
+	&cli.DurationFlag{
+		Name: "stall-timeout", Value: defaults.StallTimeout,
+		Usage: "fail a part after `TIME` without a delivery or a commit",
+	},
+	&cli.BoolFlag{
+		Name:  "read-past-stop",
+		Usage: "keep delivering records until a range's last one is committed, for applications that commit by count",
+	},
+	&cli.BoolFlag{
+		Name:  "accept-last-offset",
+		Usage: "the application commits the offset of the last record that it has processed, instead of the next one",
+	},
+	&cli.BoolFlag{
+		Name:  "force",
+		Usage: "run a backfill even if a topic is compacted, or if another sidecar may be listening on this machine",
+	},
+}
+
+// Parse returns the options on a command line.
+func Parse(c *subcommand.Invocation) (Options, error) {
+	if c.Int("rate") < 0 {
+		return Options{}, c.UsageError("--rate must not be negative")
+	}
+	if c.Duration("final-wait") < 0 {
+		return Options{}, c.UsageError("--final-wait must not be negative")
+	}
+	for _, name := range []string{"join-timeout", "stall-timeout"} {
+		if c.Duration(name) <= 0 {
+			return Options{}, c.UsageError("--" + name + " must be above 0s")
+		}
+	}
+
+	return Options{
+		Options: part.Options{
+			Rate:             c.Int("rate"),
+			FinalWait:        c.Duration("final-wait"),
+			JoinTimeout:      c.Duration("join-timeout"),
+			StallTimeout:     c.Duration("stall-timeout"),
+			ReadPastStop:     c.Bool("read-past-stop"),
+			AcceptLastOffset: c.Bool("accept-last-offset"),
+		},
+		Force: c.Bool("force"),
+	}, nil
+}
+
+// Args returns the flags for the options that differ from their defaults.
+func (o Options) Args() (args []string) {
+	add := func(name string, value, defaultValue any) {
+		if value != defaultValue {
+			args = append(args, fmt.Sprintf("--%s=%v", name, value))
+		}
+	}
+	add("rate", o.Rate, 0)
+	add("final-wait", o.FinalWait, defaults.FinalWait)
+	add("join-timeout", o.JoinTimeout, defaults.JoinTimeout)
+	add("stall-timeout", o.StallTimeout, defaults.StallTimeout)
+	add("read-past-stop", o.ReadPastStop, false)
+	add("accept-last-offset", o.AcceptLastOffset, false)
+	add("force", o.Force, false)
+	return args
+}

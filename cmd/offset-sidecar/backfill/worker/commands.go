@@ -1,0 +1,197 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/part"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/urfave/cli/v2"
+)
+
+// exitPermanent is the exit code of a part that must not be run again.
+const exitPermanent = 4
+
+// Command returns the 'worker' subcommands.
+func Command(p *subcommand.Program, open Opener) *cli.Command {
+	partFlags := []cli.Flag{
+		&cli.IntFlag{Name: "parts", Value: 1, Usage: "split the range file into `N` parts"},
+		&cli.IntFlag{Name: "index", Usage: "the part's number `I`, from 0"},
+	}
+	stateFlag := []cli.Flag{&cli.StringFlag{
+		Name: "state-dir", Usage: "`DIR` that 'worker run' and 'worker wait' share; use a new one for each attempt",
+	}}
+
+	return subcommand.CommandGroup("worker", "run one part of a backfill; 'backfill' and 'manifest --backfill' use this",
+		p.NewCommand("check FILE",
+			"check that a part can run; exits with 4 if it never will",
+			check, partFlags, tuning.Flags, subcommand.Flags("run", SharedSettings...)),
+		p.NewCommand("run FILE [-- COMMAND…]",
+			"run a part's sidecar until SIGTERM; with COMMAND, run that too, until the part ends or stdin closes",
+			func(c *subcommand.Invocation) error { return run(c, open) },
+			partFlags, stateFlag, tuning.Flags, subcommand.Flags("run", slices.Concat(SharedSettings, listenSettings)...)),
+		p.NewCommand("wait",
+			"wait for the result of 'worker run'; exits with 1 if the part should be run again, or 4 if that is useless",
+			waitForResult, stateFlag))
+}
+
+// SplitArgs returns the range file on a command line, and the command after "--", which may be empty.
+func SplitArgs(c *subcommand.Invocation) (path string, command []string, err error) {
+	before := c.Args
+	if c.AfterDashes {
+		command = c.Context.Args().Slice()
+		before = c.Args[:len(c.Args)-len(command)]
+	}
+
+	switch {
+	case len(before) == 0:
+		return "", nil, c.UsageError("the range FILE is missing; 'groups range' and 'groups seek --save' write one")
+	case len(before) > 1:
+		return "", nil, c.UsageError(fmt.Sprintf("unexpected argument %q; put the application's command after --", before[1]))
+	}
+	if len(command) > 0 {
+		if _, err := exec.LookPath(command[0]); err != nil {
+			return "", nil, exit.UsageError(fmt.Errorf("cannot start command %q: %w", command[0], errors.Unwrap(err)))
+		}
+	}
+	return before[0], command, nil
+}
+
+// task is the part that a command line names.
+type task struct {
+	group   string
+	index   int
+	ranges  rangefile.Ranges
+	command []string
+	options tuning.Options
+	config  *settings.Config
+}
+
+func readTask(c *subcommand.Invocation) (*task, error) {
+	path, command, err := SplitArgs(c)
+	if err != nil {
+		return nil, err
+	}
+	file, err := rangefile.Read(path)
+	if err != nil {
+		return nil, exit.UsageError(err)
+	}
+	t := &task{group: file.Group, index: c.Int("index"), command: command}
+
+	if c.Int("parts") < 1 {
+		return nil, c.UsageError("--parts must be at least 1")
+	}
+	parts := file.Ranges.Split(c.Int("parts"))
+	if t.index < 0 || t.index >= len(parts) {
+		return nil, c.UsageError(fmt.Sprintf("--index %d: %s has %s, numbered from 0",
+			t.index, path, phrase.Quantity(len(parts), "part")))
+	}
+	t.ranges = parts[t.index]
+
+	if t.options, err = tuning.Parse(c); err != nil {
+		return nil, err
+	}
+	t.config, err = LoadSettings(c)
+	return t, err
+}
+
+// check implements 'worker check'. It does not wait long for the upstream cluster, so that a wrong address or login
+// shows soon.
+func check(c *subcommand.Invocation) error {
+	const patience = time.Minute
+	t, err := readTask(c)
+	if err != nil {
+		return err
+	}
+	ctx, stop := c.Interruptible()
+	defer stop()
+
+	k, failure := t.awaitPreflight(ctx, c.Stderr, min(patience, t.options.StallTimeout))
+	if failure != nil {
+		return exitError(failure)
+	}
+	k.Close()
+	for _, r := range t.ranges {
+		fmt.Fprintf(c.Stdout, "Part %d has %v.\n", t.index, r)
+	}
+	return nil
+}
+
+// awaitPreflight repeats preflight while the upstream cluster is unavailable, so that an outage uses up few attempts.
+func (t *task) awaitPreflight(ctx context.Context, log io.Writer, limit time.Duration) (*remote.Kafka, *part.Failure) {
+	deadline := time.Now().Add(limit)
+	var loggedAt time.Time
+	for ctx.Err() == nil {
+		k, err := t.preflight(ctx)
+		if failure, isFailure := errors.AsType[*part.Failure](err); isFailure || err == nil {
+			return k, failure
+		}
+		if time.Now().After(deadline) {
+			return nil, part.Failuref(part.Unavailable, "%v", err)
+		}
+		if time.Since(loggedAt) >= time.Minute && ctx.Err() == nil {
+			loggedAt = time.Now()
+			fmt.Fprintf(log, "Part %d is waiting for Kafka: %s\n", t.index, phrase.Escape(err.Error()))
+		}
+
+		select {
+		case <-ctx.Done():
+		case <-time.After(topicCheckInterval):
+		}
+	}
+	return nil, stopped
+}
+
+// preflight checks the part against the upstream cluster, and completes its topic ids. The caller closes the client.
+func (t *task) preflight(ctx context.Context) (_ *remote.Kafka, err error) {
+	k, err := preflight.Connect(ctx, t.config)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			k.Close()
+		}
+	}()
+
+	identified, err := preflight.Identify(ctx, k, t.ranges)
+	if err != nil {
+		return nil, err
+	}
+	t.ranges = identified
+
+	if !t.options.Force {
+		cleanups, err := preflight.ReadCleanups(ctx, k, t.ranges.Topics())
+		if err := cmp.Or(err, cleanups.RefuseCompacted()); err != nil {
+			return nil, err
+		}
+	}
+	if err := preflight.CheckOffsets(ctx, k, t.ranges); err != nil {
+		return nil, err
+	}
+	return k, nil
+}
+
+// exitError returns the error with which a command reports a part's result. failure is nil if the part is done.
+func exitError(failure *part.Failure) error {
+	switch {
+	case failure == nil:
+		return nil
+	case failure.IsPermanent():
+		return exit.WithCode(exitPermanent, failure)
+	}
+	return failure
+}

@@ -1,0 +1,29 @@
+package phrase
+
+import (
+	"math"
+	"strconv"
+	"time"
+)
+
+// Thousands formats n with thousands separators, as in "16,000".
+func Thousands(n int64) string {
+	text := strconv.FormatInt(n, 10)
+	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+// Duration formats d roughly, as in "21 minutes".
+func Duration(d time.Duration) string {
+	for _, unit := range []struct {
+		length time.Duration
+		name   string
+	}{{24 * time.Hour, "day"}, {time.Hour, "hour"}, {time.Minute, "minute"}} {
+		if d >= 2*unit.length {
+			return Quantity(int(d/unit.length), unit.name)
+		}
+	}
+	return Quantity(int(math.Round(max(0, d.Seconds()))), "second")
+}
