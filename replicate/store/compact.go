@@ -50,12 +50,14 @@ func (s *Store) compactLoop() {
 	tick := time.NewTicker(compactCheckInterval)
 	defer tick.Stop()
 	s.compactor.lastPass.Store(time.Now().UnixMilli())
+	countLeftovers := sync.OnceFunc(s.countLeftovers)
 	for {
 		select {
 		case <-s.stop:
 			return
 		case <-tick.C:
 		}
+		countLeftovers()
 		if !s.compactor.due(time.Now()) || s.Err() != nil || s.checkSpace() != nil {
 			continue
 		}
@@ -70,6 +72,15 @@ func (s *Store) compactLoop() {
 	}
 }
 
+// countLeftovers counts the superseded records of earlier runs as new. Otherwise a sidecar that only ever runs for a few
+// minutes, as in a CronJob, would never compact its log.
+func (s *Store) countLeftovers() {
+	_, superseded, err := s.measureLog()
+	if err == nil {
+		s.compactor.addWritten(max(0, superseded))
+	}
+}
+
 // Compact runs one compaction pass over all partitions.
 func (s *Store) Compact() error {
 	return s.compactAt(time.Now())
@@ -80,25 +91,15 @@ func (s *Store) compactAt(now time.Time) error {
 	defer s.compactor.passMu.Unlock()
 	s.compactor.lastPass.Store(now.UnixMilli())
 	s.compactor.bytesSincePass.Store(0)
-	s.mu.Lock()
-	state := s.flushed.clone()
-	s.mu.Unlock()
-	size, live := int64(0), int64(0)
-	var plans []*partitionSize
-	for partition := range state.Next {
-		p, err := s.measurePartition(partition)
-		if err != nil {
-			return fmt.Errorf("compact partition %d: %w", partition, err)
-		}
-		size, live = size+p.bytes, live+p.liveBytes
-		plans = append(plans, p)
+	plans, superseded, err := s.measureLog()
+	if err != nil {
+		return err
 	}
 	level := 0
-	if size-live > historyBytes {
+	if superseded > historyBytes {
 		level = len(retentionLevels) - 1
 	}
 	if level > 0 && s.opt.RecordTime != nil {
-		var err error
 		if level, err = s.chooseRetention(plans, now); err != nil {
 			return fmt.Errorf("measure history size: %w", err)
 		}
@@ -119,6 +120,23 @@ func (s *Store) compactAt(now time.Time) error {
 type partitionSize struct {
 	partition        int32
 	bytes, liveBytes int64
+}
+
+// measureLog returns the size of each partition, and the bytes of all superseded records.
+func (s *Store) measureLog() (sizes []*partitionSize, superseded int64, err error) {
+	s.mu.Lock()
+	state := s.flushed.clone()
+	s.mu.Unlock()
+
+	for partition := range state.Next {
+		size, err := s.measurePartition(partition)
+		if err != nil {
+			return nil, 0, fmt.Errorf("measure partition %d: %w", partition, err)
+		}
+		sizes = append(sizes, size)
+		superseded += size.bytes - size.liveBytes
+	}
+	return sizes, superseded, nil
 }
 
 // measurePartition returns the size of a partition without reading its values.

@@ -136,10 +136,8 @@ func (s *Store) flush(index uint64) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
 
-	dedup := false
-	limit := flushTxnBytes
 	for {
-		tail, bytes := s.tailUpTo(index)
+		tail := s.tailUpTo(index)
 		if len(tail) == 0 {
 			return nil
 		}
@@ -147,18 +145,8 @@ func (s *Store) flush(index uint64) error {
 			return err
 		}
 
-		if !dedup && bytes >= dedupMinBytes {
-			dedup = true
-			limit = dedupTxnBytes
-		}
-		w := s.newFlushWriter(dedup)
-		chunk := w.gather(tail, limit)
-		if limit > flushTxnBytes && w.superseded < len(w.records) { // too little gain for a longer transaction
-			limit = flushTxnBytes
-			w = s.newFlushWriter(dedup)
-			chunk = w.gather(tail, limit)
-		}
-
+		w := &flushWriter{state: s.flushed.clone(), indexByKey: map[string]int{}}
+		chunk := w.gather(tail)
 		written, err := w.write(s)
 		if err != nil {
 			return fmt.Errorf("flush entries %d to %d: %w", chunk[0].index, chunk[len(chunk)-1].index, err)
@@ -179,8 +167,8 @@ func (s *Store) flush(index uint64) error {
 	}
 }
 
-// tailUpTo returns the tail entries up to index, and the size of the whole tail in bytes.
-func (s *Store) tailUpTo(index uint64) (head []tailEntry, bytes int) {
+// tailUpTo returns the tail entries up to index.
+func (s *Store) tailUpTo(index uint64) []tailEntry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n, _ := slices.BinarySearchFunc(s.tail, index, func(e tailEntry, index uint64) int {
@@ -189,75 +177,40 @@ func (s *Store) tailUpTo(index uint64) (head []tailEntry, bytes int) {
 		}
 		return 1
 	})
-	return s.tail[:n:n], s.tailBytes
+	return s.tail[:n:n]
 }
 
-// flushWriter builds one flush transaction.
+// flushWriter builds one flush transaction. It writes superseded records too: what the history keeps must depend only
+// on the records and their times, and not on how fast this replica applies them.
 type flushWriter struct {
-	dedup      bool  // skip records that are superseded within this transaction
 	state      State // after the gathered entries
 	records    []Stored
-	indexByKey map[string]int // key in the latest range -> index into records
+	indexByKey map[string]int // key in the latest range -> index of its newest record
 	bytes      int            // estimated size of records
 	keyBuf     []byte
-
-	superseded int // number of records skipped
 }
 
-func (s *Store) newFlushWriter(dedup bool) *flushWriter {
-	return &flushWriter{dedup: dedup, state: s.flushed.clone(), indexByKey: map[string]int{}}
-}
-
-// gather adds as many whole entries as fit in limit bytes, but at least one, and returns them.
-func (w *flushWriter) gather(tail []tailEntry, limit int) (chunk []tailEntry) {
-	n := 0
-	for n < len(tail) {
+// gather adds as many whole entries as fit in one transaction, but at least one, and returns them.
+func (w *flushWriter) gather(tail []tailEntry) (chunk []tailEntry) {
+	for n := range tail {
 		e := &tail[n]
-		bytes, records := w.maxGrowth(e, limit)
-		if n > 0 && (w.bytes+bytes > limit || len(w.records)+records > MaxEntryRecords) {
-			break
+		fits := w.bytes+e.bytes <= flushTxnBytes && len(w.records)+len(e.records) <= MaxEntryRecords
+		if n > 0 && !fits {
+			return tail[:n]
 		}
+
 		for p := range e.records {
 			w.add(e.recordAt(p))
 			w.state.takeOffset(e.records[p].Partition)
 		}
 		w.state.advance(e)
-		n++
 	}
-	return tail[:n]
-}
-
-// maxGrowth returns an upper bound on what e adds to the transaction. Only near the limit does it look up which keys
-// are new.
-func (w *flushWriter) maxGrowth(e *tailEntry, limit int) (bytes, records int) {
-	fitsWhole := w.bytes+e.bytes <= limit && len(w.records)+len(e.records) <= MaxEntryRecords
-	if !w.dedup || fitsWhole {
-		return e.bytes, len(e.records)
-	}
-
-	for p := range e.records {
-		r := &e.records[p]
-		bytes += recordBytes(r)
-		w.keyBuf = appendLatestKey(w.keyBuf[:0], r.Partition, r.Key)
-		if at, known := w.indexByKey[string(w.keyBuf)]; known {
-			bytes -= recordBytes(&w.records[at].Record)
-		} else {
-			records++
-		}
-	}
-	return bytes, records
+	return tail
 }
 
 func (w *flushWriter) add(r Stored) {
 	w.bytes += recordBytes(&r.Record)
 	w.keyBuf = appendLatestKey(w.keyBuf[:0], r.Partition, r.Key)
-	at, known := w.indexByKey[string(w.keyBuf)]
-	if known && w.dedup {
-		w.bytes -= recordBytes(&w.records[at].Record)
-		w.records[at] = r
-		w.superseded++
-		return
-	}
 	w.indexByKey[string(w.keyBuf)] = len(w.records)
 	w.records = append(w.records, r)
 }

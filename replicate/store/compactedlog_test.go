@@ -91,7 +91,6 @@ func TestCompactedLogMatchesModel(t *testing.T) {
 	r.opt.Fsync = false
 	model := map[int32][]Stored{}
 	newest := map[string]string{}
-	thinned := false // a flush may have skipped superseded records
 	for step := range 400 {
 		var records []Record
 		for range rnd.IntN(30) {
@@ -107,9 +106,6 @@ func TestCompactedLogMatchesModel(t *testing.T) {
 			records = append(records, rec)
 		}
 		r.apply(records...)
-		r.mu.Lock()
-		thinned = thinned || r.tailBytes >= dedupMinBytes
-		r.mu.Unlock()
 		for i, rec := range records {
 			id := fmt.Sprintf("%d/%s", rec.Partition, rec.Key)
 			if delete(newest, id); rec.Value != nil {
@@ -143,16 +139,14 @@ func TestCompactedLogMatchesModel(t *testing.T) {
 			for _, s := range r.read(p, from) {
 				got[s.Offset] = s
 			}
-			superseded := map[string]bool{}
-			for _, b := range slices.Backward(want[from:]) {
+			for _, b := range want[from:] {
 				a, ok := got[b.Offset]
 				delete(got, b.Offset)
 				same := a.Index == b.Index && a.Position == b.Position && bytes.Equal(a.Key, b.Key) &&
 					bytes.Equal(a.Value, b.Value) && (a.Value == nil) == (b.Value == nil)
-				if missing := !ok && thinned && superseded[string(b.Key)]; !missing && !same {
+				if !ok || !same {
 					t.Fatalf("partition %d: offset %d is %+v, want %+v", p, b.Offset, a, b)
 				}
-				superseded[string(b.Key)] = true
 			}
 			if len(got) != 0 {
 				t.Fatalf("partition %d from %d has %d records too many", p, from, len(got))
@@ -259,54 +253,18 @@ func TestCompactionKeepsNewestRecordsAndOffsets(t *testing.T) {
 	}
 }
 
-func TestLargeFlushSkipsSupersededRecords(t *testing.T) {
+// A new replica, or one that has restarted, applies hours of entries within one flush interval.
+func TestFlushKeepsEveryRecordOfAFastReplay(t *testing.T) {
+	const commits = 100
 	r := openTest(t, t.TempDir())
-	const keys, rounds = 10, 20
-	value := func(round, key int) string { return fmt.Sprintf("%0*d", dedupMinBytes/keys/(rounds-1), round*keys+key) }
-	for round := range rounds {
-		var records []Record
-		for key := range keys {
-			records = append(records, rec(int32(key%2), fmt.Sprint("k", key), value(round, key)))
-		}
-		r.apply(append(records, rec(-1, "private", fmt.Sprint(round)))...)
+	filler := string(make([]byte, flushBytes/commits))
+	for i := range commits {
+		r.apply(rec(0, "offset", fmt.Sprint(i)), rec(1, "another group", filler))
 	}
-	r.apply(tombstone(0, "k0"), tombstone(-1, "private"))
-	r.flushAll()
-	for range 2 {
-		want := map[string]string{}
-		for key := 1; key < keys; key++ {
-			want[fmt.Sprintf("%d/k%d", key%2, key)] = value(rounds-1, key)
-		}
-		if got := r.latest(); !maps.Equal(got, want) {
-			t.Fatalf("latest has %d keys, want %d: %.200v", len(got), len(want), got)
-		}
-		kept := 0
-		for p := range int32(2) {
-			newest := map[string]Stored{}
-			for _, s := range r.read(p, 0) {
-				// Skipped records must not shift the offsets of the others.
-				if round := s.Offset / (keys / 2); s.Index != uint64(round)+1 {
-					t.Fatalf("offset %d of partition %d is of entry %d", s.Offset, p, s.Index)
-				}
-				newest[string(s.Key)] = s
-				kept++
-			}
-			if len(newest) != keys/2 {
-				t.Fatalf("partition %d has %d keys", p, len(newest))
-			}
-			for key, s := range newest {
-				if string(s.Value) != want[fmt.Sprintf("%d/%s", p, key)] {
-					t.Fatalf("partition %d: the newest record of %s differs from the one in the log", p, key)
-				}
-			}
-		}
-		if kept >= keys*rounds {
-			t.Fatalf("%d records in the log, as many as were appended", kept)
-		}
-		if next := r.State().Next; next[0] != keys/2*rounds+1 || next[1] != keys/2*rounds {
-			t.Fatal(next)
-		}
-		r.reopen()
+	r.reopen()
+
+	if kept := len(r.read(0, 0)); kept != commits {
+		t.Errorf("the log has %d of the key's %d records, want all", kept, commits)
 	}
 }
 

@@ -24,14 +24,7 @@ const (
 	flushInterval = 5 * time.Second
 	maxTailBytes  = 16 << 20  // tail size above which Append blocks
 	flushTxnBytes = 256 << 10 // small, so that an append waits behind a flush for 1 ms, not 10
-	// dedupTxnBytes replaces flushTxnBytes when deduplication drops at least half of the records, because a larger
-	// transaction deduplicates better. Either limit counts twice in a transaction: records go into a block and into the
-	// latest range.
-	dedupTxnBytes = 512 << 10
-	// dedupMinBytes is the tail size from which a flush skips records that are superseded within the same transaction.
-	// It corresponds to about 1,500 commits per second. Below that rate the history keeps every commit for its first
-	// minutes. Above it, historyBytes would drop most of them anyway, after they had been written three times.
-	dedupMinBytes       = 1 << 20
+
 	maintenanceInterval = time.Second
 	// ballastTicks is the number of maintenance ticks between attempts to recreate a deleted ballast file.
 	ballastTicks = 15
