@@ -20,6 +20,8 @@ type Commit struct {
 	Imported bool `json:"imported,omitempty"`
 	// WithoutMembers is set if the commit is one of the group's [Jumps].
 	WithoutMembers bool `json:"without_members,omitempty"`
+	// FromEvent is set if only a seek's event shows this offset. The log lacks it, so it is unknown how long it lasted.
+	FromEvent bool `json:"from_event,omitempty"`
 }
 
 // TopicPartition returns the partition that the commit is for.

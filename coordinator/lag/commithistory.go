@@ -138,7 +138,10 @@ func commitsOfMove(e *group.Event, m *group.Move, logged []*group.Commit) (added
 	to := group.Commit{Topic: m.Topic, TopicID: m.TopicID, Partition: m.Partition, Offset: m.To,
 		At: time.UnixMilli(m.Written)}
 	if !slices.ContainsFunc(logged, func(c *group.Commit) bool { return c.Offset == m.To && c.At.Equal(to.At) }) {
-		added = append(added, to)
+		// The log drops a commit that repeats its predecessor, and never has one for an overwrite.
+		unlogged := to
+		unlogged.FromEvent = e.Action == group.SeekAction && m.From != m.To
+		added = append(added, unlogged)
 	}
 	if m.From < 0 {
 		return added

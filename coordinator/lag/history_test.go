@@ -157,3 +157,25 @@ func TestLagHistoryLimitsUpstreamLookups(t *testing.T) {
 		t.Errorf("%d lookups for %d samples, %d more", lookups, len(c.Moments), c.More)
 	}
 }
+
+// A seek's event outlives the commits around it. The lag must not be drawn as if the group had stopped there.
+func TestLagIsUnknownAfterSeekThatTheLogLacks(t *testing.T) {
+	began := time.Now().Truncate(time.Hour)
+	soughtAt, now := began.Add(30*time.Second), began.Add(4*time.Minute)
+	newest := group.Commit{Topic: "t", Offset: 225, At: began.Add(230 * time.Second)}
+	sought := group.Commit{Topic: "t", Offset: 10, At: soughtAt}
+
+	for want, logged := range map[string][]group.Commit{
+		"t/0 at - - - 225 lag - - - 5":         {newest},
+		"t/0 at 10 10 10 225 lag 20 110 170 5": {newest, sought},
+	} {
+		past := &CommitHistory{Now: now, Commits: logged}
+		past.AddEvents([]group.Event{{Action: group.SeekAction, At: soughtAt,
+			Moves: []group.Move{{Topic: "t", From: 30, To: 10, Written: soughtAt.UnixMilli()}}}})
+		sampled := past.Sample(began, now, time.Minute, nil)
+		sampled.FindLag(t.Context(), &steadyUpstream{began: began, now: now})
+		if got := formatLagHistory(sampled); !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

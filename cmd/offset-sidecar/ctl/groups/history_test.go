@@ -1,11 +1,14 @@
 package groups
 
 import (
+	"fmt"
 	"reflect"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -23,5 +26,26 @@ func TestHistoryKeepsCommitsThatKafkaHasCompacted(t *testing.T) {
 	want := historyOf(commits{{0, 5, 95}, {0, 9, 90}, {0, 5, 50}, {1, 2, 10}})
 	if !reflect.DeepEqual(local, want) {
 		t.Errorf("got %+v", local.Commits)
+	}
+}
+
+func TestKafkaSuppliesThinnedCommits(t *testing.T) {
+	commit := func(second, offset int64) group.Commit {
+		return group.Commit{Topic: "t", Offset: offset, At: time.Unix(second, 0)}
+	}
+	for want, inKafka := range map[string][]group.Commit{
+		"both 30 20 10":  {commit(301, 30), commit(201, 20), commit(101, 10)},
+		"sidecars 30 10": {commit(401, 40), commit(390, 30), commit(101, 10)}, // a newer commit, and a late copy
+	} {
+		local := &lag.CommitHistory{Now: time.Unix(400, 0), Commits: []group.Commit{commit(300, 30), commit(100, 10)}}
+		merged := addThinnedCommits(local, &lag.CommitHistory{Commits: inKafka})
+
+		got := merged.Source
+		for _, c := range merged.Commits {
+			got += fmt.Sprint(" ", c.Offset)
+		}
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -120,9 +121,12 @@ func (r *historyReader) complete(ctx context.Context, local *lag.CommitHistory) 
 	hasPeriod := !r.since.IsZero()
 	hasGaps := local.Upstream || (hasPeriod && hasImports)
 	startsTooLate := hasPeriod && localStart.After(r.since)
-	isComplete := !hasGaps && !startsTooLate
-	if isComplete || r.query.source == sourceSidecars {
+	isCovered := !hasGaps && !startsTooLate
+	if r.query.source == sourceSidecars || (isCovered && !hasPeriod) {
 		return &sourcedHistory{*local, sourceSidecars}, nil
+	}
+	if isCovered {
+		return r.refine(ctx, local), ctx.Err()
 	}
 
 	kafka, err := r.readKafka(ctx, local)
@@ -135,24 +139,60 @@ func (r *historyReader) complete(ctx context.Context, local *lag.CommitHistory) 
 		addMissingCommits(local, kafka)
 		return &sourcedHistory{*local, sourceBoth}, nil
 	}
+	if kafkaHasCommits {
+		return addThinnedCommits(local, kafka), nil
+	}
 	return &sourcedHistory{*local, sourceSidecars}, ctx.Err()
+}
+
+// refine adds the commits that the sidecars have thinned out, if a short search finds them in Kafka. The sidecars'
+// history covers the period, so a failure needs no warning.
+func (r *historyReader) refine(ctx context.Context, local *lag.CommitHistory) *sourcedHistory {
+	ctx, cancel := context.WithTimeout(ctx, refineTimeout)
+	defer cancel()
+
+	kafka, err := r.readKafka(ctx, local)
+	if err != nil {
+		return &sourcedHistory{*local, sourceSidecars}
+	}
+	return addThinnedCommits(local, kafka)
+}
+
+// historyPosition is an offset in a partition.
+type historyPosition struct {
+	partition group.Partition
+	offset    int64
+}
+
+// addThinnedCommits adds Kafka's commits of offsets that the sidecars' history lacks. Any others are copies.
+func addThinnedCommits(local, kafka *lag.CommitHistory) *sourcedHistory {
+	isKnown := map[historyPosition]bool{}
+	for _, c := range slices.Concat(local.Commits, slices.Collect(maps.Values(local.Earlier))) {
+		isKnown[historyPosition{c.TopicPartition(), c.Offset}] = true
+	}
+
+	// Kafka was read later, so it may also have commits that are simply newer.
+	kafka.Commits = slices.DeleteFunc(kafka.Commits, func(c group.Commit) bool {
+		return isKnown[historyPosition{c.TopicPartition(), c.Offset}] || c.At.After(local.Now)
+	})
+	if len(kafka.Commits) == 0 {
+		return &sourcedHistory{*local, sourceSidecars}
+	}
+	addMissingCommits(local, kafka)
+	return &sourcedHistory{*local, sourceBoth}
 }
 
 // addMissingCommits adds Kafka's commits to the sidecars' history, except for its copies of theirs.
 func addMissingCommits(local, kafka *lag.CommitHistory) {
-	type position struct {
-		partition group.Partition
-		offset    int64
-	}
-	known := map[position][]time.Time{}
+	known := map[historyPosition][]time.Time{}
 	for _, c := range local.Commits {
-		at := position{c.TopicPartition(), c.Offset}
+		at := historyPosition{c.TopicPartition(), c.Offset}
 		known[at] = append(known[at], c.At)
 	}
 
 	for _, c := range kafka.Commits {
 		isOriginal := func(at time.Time) bool { return withinCopyDelay(at, c.At) }
-		if !slices.ContainsFunc(known[position{c.TopicPartition(), c.Offset}], isOriginal) {
+		if !slices.ContainsFunc(known[historyPosition{c.TopicPartition(), c.Offset}], isOriginal) {
 			local.Commits = append(local.Commits, c)
 		}
 	}
