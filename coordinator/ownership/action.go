@@ -89,7 +89,7 @@ type Result struct {
 	Group   UpstreamGroup
 	Offsets []group.Offset
 	Checked []string                  // the topics, or ids of unknown ones, for which Pending is complete
-	Hidden  []string                  // those of them that the sidecars may not describe, so Offsets may lack theirs
+	Hidden  []string                  // the topics that the sidecars may not describe, so Offsets may lack theirs
 	Pending []group.Partition         // whose newest offset is in an open transaction
 	Absent  map[group.Partition]bool  // that certainly have no offset
 	Config  map[string]*string        // the entries that are set for this group

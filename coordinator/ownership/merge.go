@@ -168,6 +168,7 @@ func (mg *merge) compare() {
 	for _, p := range slices.SortedFunc(maps.Keys(upstream), group.Partition.Compare) {
 		mg.comparePartition(upstream[p])
 	}
+	mg.restoreHiddenBases(upstream)
 	mg.checkRewinds()
 
 	// Someone else's open transaction may yet move an offset that the members have already fetched.
@@ -205,6 +206,21 @@ func (mg *merge) upstreamOffsets() map[group.Partition]group.Offset {
 		}
 	}
 	return upstream
+}
+
+// restoreHiddenBases records the bases of a released group's offsets that could not be compared. Once the group is
+// imported, nothing else shows that the upstream cluster has them.
+func (mg *merge) restoreHiddenBases(compared map[group.Partition]group.Offset) {
+	if !mg.wasShared || !mg.record.isReleased() {
+		return
+	}
+
+	for local := range mg.machine.state.Offsets(mg.entry.id, mg.machine.cfg.Topics) {
+		_, wasCompared := compared[local.Partition]
+		if !wasCompared && slices.Contains(mg.result.Hidden, local.Topic) && mg.record.covers(local) {
+			mg.newBases = append(mg.newBases, local)
+		}
+	}
 }
 
 // comparePartition applies the rules to one partition, and notes the changes that they call for.

@@ -27,6 +27,9 @@ type retry struct {
 	last     time.Time // when the last of them ended
 	kind     ActionKind
 	err      error
+
+	// isPartial is set if the last failure concerned only some of the group's offsets, such as those of one topic.
+	isPartial bool
 }
 
 // noteFailure adds a failed action to the backoff. After a long pause, since restarts, but the count continues.
@@ -39,7 +42,10 @@ func (r *retry) noteFailure(a *Action, err error, now time.Time) {
 	r.last = now
 	r.kind = a.Kind
 	r.err = err
+	r.isPartial = false
 }
+
+func (r *retry) markPartial() { r.isPartial = true }
 
 // noteDiskFull counts as a failed Read, so that the next successful one ends the backoff.
 func (r *retry) noteDiskFull(now time.Time) {
@@ -114,6 +120,11 @@ func (m *Machine) retryAt(e *entry) time.Time {
 	isUnprotected := !e.claim.isHeld() && m.state.Info(e.id).InUse
 	if isUnprotected && e.obstacle.trouble == "" {
 		wait = min(wait, MaxRetryInUse)
+	}
+
+	// New changes do not wait for the offsets that were rejected.
+	if e.retry.isPartial && e.sync.isBehind() {
+		wait = min(wait, m.writeInterval())
 	}
 	return e.retry.last.Add(wait)
 }

@@ -212,7 +212,7 @@ func (m *Machine) servesUpstream(id string, wanted intent, upstream api.GroupTyp
 // none, it returns the current time and false.
 func (m *Machine) silentSince(e *entry) (time.Time, bool) {
 	switch {
-	case m.failedRecently(e):
+	case m.failedRecently(e) && !e.retry.isPartial:
 		return e.retry.since, true
 	case e.action != nil && e.action.Kind != Join:
 		// A Join does not count, because it takes seconds even on a healthy cluster.

@@ -35,7 +35,8 @@ type scriptUpstream struct {
 	failures map[string]error // by kind of action, "relay" or "all"
 	holds    map[string]bool
 
-	readDenied, hadMembers bool
+	readDenied, hadMembers     bool
+	deniedTopics, hiddenTopics []string
 }
 
 func newScriptUpstream(s *script) *scriptUpstream {
@@ -60,6 +61,8 @@ func newScriptUpstream(s *script) *scriptUpstream {
 //	fail ERROR KIND…                 fail these actions; the error "timeout" is the lack of a response
 //	delay KIND                       execute the next such action only at "finish"
 //	deny-read                        report that the Read ACL on the group is missing
+//	deny-topic TOPIC                 revoke the Read ACL on a topic
+//	hide-topic TOPIC                 revoke Describe too
 //	recover                          stop failing
 //	hold KIND                        execute the next such action or "txn", but keep its result until "finish"
 func (u *scriptUpstream) command(words []string) {
@@ -110,6 +113,13 @@ func (u *scriptUpstream) command(words []string) {
 	case "recover":
 		clear(u.failures)
 		u.readDenied = false
+		u.deniedTopics = nil
+		u.hiddenTopics = nil
+	case "deny-topic":
+		u.deniedTopics = args
+	case "hide-topic":
+		u.deniedTopics = args
+		u.hiddenTopics = args
 	case "deny-read":
 		u.readDenied = true
 	case "delay":
@@ -230,7 +240,7 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 	case Join:
 		return u.join(a)
 	case Write:
-		scriptPut(u.offsets, a.Offsets)
+		u.write(a, r)
 	case Leave:
 		if a.Claim == (Claim{}) || a.Claim.MemberID == u.claim.MemberID {
 			u.removePlaceholder()
@@ -268,8 +278,22 @@ func (u *scriptUpstream) join(a *Action) (r *Result, takes time.Duration) {
 	return &Result{Claim: u.claim, TookOver: tookOver, Shared: len(u.members) > 0}, takes
 }
 
+func (u *scriptUpstream) write(a *Action, r *Result) {
+	r.Codes = map[group.Partition]int16{}
+	for _, o := range a.Offsets {
+		if slices.Contains(u.deniedTopics, o.Topic) {
+			r.Codes[o.Partition] = kerr.TopicAuthorizationFailed.Code
+		} else {
+			u.offsets[o.Partition] = o.Offset
+		}
+	}
+}
+
 func (u *scriptUpstream) read(a *Action, r *Result, withPending bool) {
-	r.Offsets = scriptOffsetList(u.offsets)
+	r.Hidden = u.hiddenTopics
+	r.Offsets = slices.DeleteFunc(scriptOffsetList(u.offsets), func(o group.Offset) bool {
+		return slices.Contains(u.hiddenTopics, o.Topic)
+	})
 	if a.WithConfig {
 		r.Config = u.config
 	}

@@ -249,6 +249,11 @@ func (m *Machine) addDifferences(e *entry, r *Result) {
 		onlyUpstream[o.Partition] = o
 	}
 
+	var bases map[group.Partition]group.Base
+	if len(r.Hidden) > 0 {
+		bases = m.state.Bases(e.id)
+	}
+
 	owner := m.Owner(e.id)
 	for local := range m.state.Offsets(e.id, m.cfg.Topics) {
 		m.watchTopic(local.Topic)
@@ -258,6 +263,12 @@ func (m *Machine) addDifferences(e *entry, r *Result) {
 			upstream = noOffset(local.Partition)
 		}
 		delete(onlyUpstream, local.Partition)
+
+		// An ACL hides the offset, which Kafka is known to have. In a transactional group, only a Write makes it a copy.
+		isHidden := !found && slices.Contains(r.Hidden, local.Topic)
+		if isHidden && isConfirmed(local, bases) && !owner.Transactional() {
+			continue
+		}
 
 		if e.needsWrite(owner, local, upstream, r.Pending) {
 			m.addChange(e, local.Partition, change{force: true})
@@ -276,6 +287,12 @@ func (m *Machine) addDifferences(e *entry, r *Result) {
 			m.addChange(e, p, change{force: true})
 		}
 	}
+}
+
+// isConfirmed reports whether an offset is the last one that was read from the upstream cluster, or accepted by it.
+func isConfirmed(o group.Offset, bases map[group.Partition]group.Base) bool {
+	base, isRecorded := bases[o.Partition]
+	return o.Imported || (isRecorded && base == group.BaseAt(o.Offset))
 }
 
 // needsWrite reports whether a partition must be written after a merge. pending lists those in open transactions.

@@ -167,11 +167,19 @@ func (m *Machine) applyWriteCodes(
 		size += writeSize(e.id, o)
 	}
 
+	var bases map[group.Partition]group.Base
+	if len(codes) > 0 {
+		bases = m.state.Bases(e.id)
+	}
+
 	for _, o := range sent {
 		code := codes[o.Partition]
 		tooLarge := code == kerr.OffsetMetadataTooLarge.Code || code == kerr.InvalidCommitOffsetSize.Code
 		switch {
 		case code == 0:
+			written = append(written, o)
+		case code == kerr.TopicAuthorizationFailed.Code && isConfirmed(o, bases):
+			// Kafka has had this offset since before the ACL was revoked.
 			written = append(written, o)
 		case code == kerr.TopicAuthorizationFailed.Code:
 			e.sync.noteDeniedTopic(o.Topic)
@@ -253,6 +261,7 @@ func (m *Machine) offsetsRejected(e *entry) {
 func (m *Machine) retryRejected(e *entry) {
 	err := e.sync.rejected
 	m.failAfterResponse(e, &Action{Kind: Write, startedAt: m.now}, err)
+	e.retry.markPartial()
 	m.invalidate(e)
 
 	if isTopicDenied(err) {

@@ -82,6 +82,11 @@ func (m *Mirror) readCommitted(ctx context.Context, a *ownership.Action, r *owne
 		return err
 	}
 
+	for _, name := range sortedUnique(a.Topics) {
+		if m.loop.Topics().IsHidden(name, [16]byte{}) {
+			r.Hidden = append(r.Hidden, name)
+		}
+	}
 	m.addTopicIDs(r.Offsets)
 	return nil
 }
