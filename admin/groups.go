@@ -311,6 +311,9 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	if len(r.MissingTopics) > 0 {
 		phrase.Fprintf(w, "no topic    %s\n", strings.Join(r.MissingTopics, ", "))
 	}
+	if warning := r.PauseWarning(); warning != "" {
+		phrase.Fprintf(w, "warning     %s\n", warning)
+	}
 	if n := len(r.Refusals); n > 0 {
 		phrase.Fprintf(w, "refused     %s  %s\n", FormatTime(r.Refusals[n-1].At), r.Refusals[n-1].Summary())
 	}

@@ -57,6 +57,8 @@ type Command struct {
 	DeadlineMillis int32 `json:"deadline_ms,omitempty"`
 	// Stalled has the ids of the members that a pause or resume removes if they are late.
 	Stalled []string `json:"stalled,omitempty"`
+	// Starts has the offsets that a pause stores in those of its partitions that are consumed, but have none.
+	Starts []Target `json:"starts,omitempty"`
 }
 
 // attempt is what a group's records show about earlier copies of a command, which is sent again after a failover.
@@ -112,6 +114,9 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	if dryRun {
 		return nil
 	}
+
+	// The offsets come first, so that no failover keeps the pause without them.
+	e.storeStarts(id, cmd.Starts, planned.Pauses, topics)
 
 	c.install(s, planned)
 	if attempt == firstAttempt {
@@ -197,8 +202,10 @@ func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) 
 		}
 	}
 
-	// The command's own size counts too, because its targets go into the events record.
-	if len(encodeJSON(cmd)) > maxPauseBytes || len(encodeJSON(planned.Pauses)) > maxPauseBytes {
+	// The command's own size counts too, because its targets go into the events record. Its starts do not.
+	recorded := *cmd
+	recorded.Starts = nil
+	if len(encodeJSON(recorded)) > maxPauseBytes || len(encodeJSON(planned.Pauses)) > maxPauseBytes {
 		return Control{}, &Problem{
 			Cause: "too many single partitions would be paused or resumed",
 			Hint:  "name whole topics instead",
@@ -244,9 +251,14 @@ func (cmd *Command) isMalformed(maxMetadataSize int) bool {
 		return true
 	}
 
+	isBadOffset := func(t Target) bool { return !t.isValidForSeek(maxMetadataSize) }
+	if slices.ContainsFunc(cmd.Starts, isBadOffset) {
+		return true
+	}
+
 	switch cmd.Action {
 	case SeekAction:
-		return slices.ContainsFunc(cmd.Targets, func(t Target) bool { return !t.isValidForSeek(maxMetadataSize) })
+		return slices.ContainsFunc(cmd.Targets, isBadOffset)
 	case PauseAction, ResumeAction:
 		return slices.ContainsFunc(cmd.Targets, func(t Target) bool { return !t.isValidForPause() })
 	default:

@@ -72,6 +72,8 @@ type Description struct {
 	OffsetCopy *OffsetCopy `json:"offset_copy,omitempty"`
 	// AppliesRemoval is false if the active sidecar is older, and ignores a command's [Removal].
 	AppliesRemoval bool `json:"applies_removal,omitempty"`
+	// AppliesStarts is false if the active sidecar is older, and ignores [Command.Starts].
+	AppliesStarts bool `json:"applies_starts,omitempty"`
 	// Stalled has the ids of the members that hang or keep crashing, if a pause or resume was only validated.
 	Stalled []string `json:"stalled,omitempty"`
 

@@ -11,6 +11,17 @@ import (
 // A pause withholds partitions until they are resumed or its time is up. pause_rules.go decides which ones. The
 // assignors know nothing of pauses or seeks: the withheld partitions are filtered out of what they have assigned.
 
+// storeStarts gives each paused partition its start, unless it has an offset. Without a subscriber there is no position
+// to lose, and the offset would look like the commit of an assign() consumer (hasOutsideCommit).
+func (e Editor) storeStarts(id string, starts []Target, pauses Pauses, topics Topics) {
+	for _, start := range starts {
+		hasConsumers, isSubscribed := e.s.Subscribes(id, start.Topic)
+		if hasConsumers && isSubscribed && pauses.Has(start.partition()) {
+			e.StartAt(id, start.partition(), start.Offset, topics)
+		}
+	}
+}
+
 // endPauses resumes the partitions whose pause has reached its time limit.
 func (c *control) endPauses(s *State) {
 	if c.Pauses.anyHasEnded(s.now) {

@@ -264,11 +264,15 @@ func (s *scriptRunner) command(out *strings.Builder, d *datadriven.TestData) {
 func (s *scriptRunner) run(action string, args []datadriven.CmdArg) (_ Effects, err error) {
 	s.ids++
 	cmd := &Command{ID: fmt.Sprint(s.ids), Action: Action(action)}
+	separators := strings.NewReplacer("/", " ", ":", " ")
 	for _, a := range args[1:] {
-		t, fields := Target{Partition: AllPartitions}, strings.NewReplacer("/", " ", ":", " ").Replace(a.Key)
+		t, fields := Target{Partition: AllPartitions}, separators.Replace(a.Key)
 		switch a.Key {
 		case "id":
 			cmd.ID = a.Vals[0]
+		case "start":
+			_, _ = fmt.Sscan(separators.Replace(a.Vals[0]), &t.Topic, &t.Partition, &t.Offset)
+			cmd.Starts = append(cmd.Starts, t)
 		case "stalled":
 			cmd.Stalled = a.Vals
 		case "deadline":

@@ -39,6 +39,26 @@ func (r *Report) isPaused() bool {
 	return lag.PausesUnknownTopic(r.Control.Pauses, slices.Compact(topics))
 }
 
+// SkipWarning says what can happen in paused partitions that have no offset.
+func SkipWarning(partitions string) string {
+	return "the group has no offset in " + partitions +
+		", so a consumer with auto.offset.reset=latest will skip what arrives during the pause"
+}
+
+// PauseWarning returns the SkipWarning for the group's paused partitions, and the fix. It is "" if all have an offset.
+func (r *Report) PauseWarning() string {
+	var names []string
+	for i, o := range r.Offsets {
+		if o.Offset < 0 && r.pauseOf(&r.Offsets[i]) != nil {
+			names = append(names, phrase.Partition(o.Topic, o.Partition))
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return SkipWarning(phrase.ShortList(names, " and ")) + "; the plan of 'groups resume' shows the seek that prevents it"
+}
+
 // withholdsPartitions reports whether a pause or seek may leave members without partitions.
 func (r *Report) withholdsPartitions() bool {
 	return r.isPaused() || r.control().Reassign || len(r.seeksIn(group.Withheld)) > 0
@@ -105,6 +125,9 @@ func (r *Report) checkPauses(p *problems) {
 	if pauses[len(pauses)-1].Partition != group.AllPartitions {
 		add("if the pause is for a bad record, check that it is no longer ahead: '%s %s'",
 			r.groupsCommand("peek"), phrase.GroupArgs(r.Group))
+	}
+	if warning := r.PauseWarning(); warning != "" {
+		add("%s", warning)
 	}
 	add("to end the pause now, run '%s %s --execute'", r.groupsCommand("resume"), phrase.ShellQuote(r.Group))
 }

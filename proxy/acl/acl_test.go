@@ -72,6 +72,7 @@ func TestCommandsRequirePermissions(t *testing.T) {
 	control := func(action group.Action) kmsg.Request {
 		return command.ControlRequest("g", &group.Command{Action: action, Targets: targets}, false)
 	}
+	pauseWithStart := group.Command{Action: group.PauseAction, Targets: targets, Starts: targets}
 	asTopic := command.HomesRequest("here", []string{"g"}, false)
 	asTopic.Resources[0].ResourceType = kmsg.ConfigResourceTypeTopic
 	malformed := command.ControlRequest("g", nil, true)
@@ -89,6 +90,7 @@ func TestCommandsRequirePermissions(t *testing.T) {
 		{malformed, []Permission{readGroup}},
 		{control(group.PauseAction), []Permission{readGroup}},
 		{control(group.ResumeAction), []Permission{readGroup}},
+		{command.ControlRequest("g", &pauseWithStart, false), []Permission{readGroup, onTopic(read, "t")}},
 		{control(group.SeekAction), []Permission{readGroup, onTopic(read, "t")}},
 	} {
 		name, _ := json.Marshal(c.req)

@@ -99,6 +99,7 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	id := described.Group
 	result := &reply.Response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
 	described.AppliesRemoval = true
+	described.AppliesStarts = true
 
 	// The offsets and pauses are copied upstream without delay, and the description shows how far that has got.
 	rt.loop.Update(func(now time.Time, m *ownership.Machine) {

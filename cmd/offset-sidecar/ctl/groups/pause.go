@@ -46,6 +46,9 @@ type pauseChange struct {
 	resumed []group.Partition
 	// stalled has the names of the members in cmd.Stalled.
 	stalled []group.MemberName
+	// uncommitted has the partitions without an offset that a pause takes from the members.
+	uncommitted []uncommitted
+	plannedAt   time.Time
 }
 
 // groupsPause returns the implementation of 'groups pause' or 'groups resume'.
@@ -66,7 +69,7 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 		}
 		defer done()
 
-		p := &pauseChange{progress: newProgress(c, id), kafka: kafka, cmd: cmd}
+		p := &pauseChange{progress: newProgress(c, id), kafka: kafka, cmd: cmd, plannedAt: time.Now()}
 		hasEffect, err := p.plan(ctx)
 		if err != nil {
 			return err
@@ -146,6 +149,12 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		printImpact(out, d, p.cmd.Targets)
 		p.printRemoval(d)
 	}
+
+	p.planStarts(ctx, d)
+	p.checkStarts(ctx)
+	if !p.invocation.Bool("execute") {
+		p.printPlannedStarts()
+	}
 	return true, nil
 }
 
@@ -191,6 +200,7 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	}
 
 	p.resumed, err = p.partitionsToReassign(ctx, d)
+	p.warnOfEarlierPause(d, p.resumed)
 	return true, err
 }
 
@@ -210,12 +220,20 @@ func (p *pauseChange) dropUnpausedTargets(pauses group.Pauses) {
 
 // partitionsToReassign returns the paused partitions that a resume covers, in the topics that have a subscriber.
 func (p *pauseChange) partitionsToReassign(ctx context.Context, d *group.Description) ([]group.Partition, error) {
+	partitions, err := p.kafka.subscribedPartitions(ctx, d)
+	return slices.DeleteFunc(partitions, func(partition group.Partition) bool {
+		return !d.Control.Pauses.Has(partition) || !anyCovers(p.cmd.Targets, partition.Topic, partition.Index)
+	}), err
+}
+
+// subscribedPartitions returns the partitions of the topics to which a group's members subscribe.
+func (k *kafkaClient) subscribedPartitions(ctx context.Context, d *group.Description) ([]group.Partition, error) {
 	var subscribed []string
 	for _, m := range d.Members {
 		subscribed = append(subscribed, m.Topics...)
 	}
 	slices.Sort(subscribed)
-	topics, err := p.kafka.DescribeTopics(ctx, slices.Compact(subscribed))
+	topics, err := k.DescribeTopics(ctx, slices.Compact(subscribed))
 	if err != nil {
 		return nil, err
 	}
@@ -223,10 +241,7 @@ func (p *pauseChange) partitionsToReassign(ctx context.Context, d *group.Descrip
 	var partitions []group.Partition
 	for name, topic := range topics {
 		for index := range topic.Partitions {
-			partition := group.Partition{Topic: name, Index: index}
-			if d.Control.Pauses.Has(partition) && anyCovers(p.cmd.Targets, name, index) {
-				partitions = append(partitions, partition)
-			}
+			partitions = append(partitions, group.Partition{Topic: name, Index: index})
 		}
 	}
 	return partitions, nil
@@ -234,6 +249,8 @@ func (p *pauseChange) partitionsToReassign(ctx context.Context, d *group.Descrip
 
 // run executes the command and waits until the members have followed.
 func (p *pauseChange) run(ctx context.Context) error {
+	p.applyStartRules(ctx)
+
 	action := p.cmd.Action
 	hintAt := time.Now().Add(removalHintAfter)
 	deadline := time.Now().Add(controlWait(p.invocation))
@@ -244,6 +261,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 
 	// The command is now in force, however the wait ends.
 	defer p.printUndo()
+	defer func() { p.printStarts(state) }()
 	state = p.awaitCopy(ctx, state)
 	p.warnAboutCopy(state.PauseCopy)
 
@@ -286,13 +304,13 @@ func (p *pauseChange) run(ctx context.Context) error {
 	}
 }
 
-// awaitCopy waits briefly until the upstream cluster has the group's pauses, where they survive the loss of the
-// sidecars' disks. It returns the latest state.
+// awaitCopy waits briefly until the upstream cluster has the group's pauses and the command's starts, where they
+// survive the loss of the sidecars' disks. It returns the latest state.
 func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *group.Description {
 	ctx, cancel := context.WithTimeout(ctx, min(copyWait, controlWait(p.invocation)))
 	defer cancel()
 
-	for state.PauseCopy != nil && state.PauseCopy.Pending {
+	for (state.PauseCopy != nil && state.PauseCopy.Pending) || p.hasUncopiedStart(state) {
 		if !nextPoll(ctx) {
 			break
 		}

@@ -1,0 +1,329 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// In a partition without a committed offset, only its consumer knows the position, and a pause discards that. With
+// auto.offset.reset=latest, the consumer would resume at the new end. So a pause stores the oldest offset of a short
+// log, and warns of a long one. It never stores the end, which would skip the backlog of a consumer with "earliest".
+
+// maxReplayedRecords is the longest log that a pause has a consumer read from its start.
+const maxReplayedRecords = 1000
+
+// uncommitted is a partition without an offset that a pause takes from the members.
+type uncommitted struct {
+	group.Partition
+	// start and end are those of the log before the pause. Both are -1 if they are unknown.
+	start, end int64
+	// whyUnsafe is why the pause stores no offset, or "".
+	whyUnsafe string
+}
+
+// planStarts finds the partitions without an offset, and adds their starts to the command where that is safe. No error
+// prevents the pause.
+func (p *pauseChange) planStarts(ctx context.Context, d *group.Description) {
+	ctx, cancel := context.WithTimeout(ctx, remote.ListOffsetsTimeout)
+	defer cancel()
+
+	partitions := p.consumedWithoutOffset(ctx, d)
+	p.warnOfEarlierPause(d, partitions)
+	p.uncommitted = p.kafka.measureLogs(ctx, slices.DeleteFunc(partitions, d.Control.Pauses.Has))
+	hasCommitted := len(committedIn(d)) > 0
+
+	for i := range p.uncommitted {
+		u := &p.uncommitted[i]
+		switch {
+		case u.start < 0:
+			u.whyUnsafe = "the oldest offset cannot be read"
+		case !hasCommitted:
+			u.whyUnsafe = "the group has never committed"
+		case u.end-u.start > maxReplayedRecords:
+			u.whyUnsafe = "the log has more than " + phrase.Quantity(maxReplayedRecords, "record")
+		case !d.AppliesStarts:
+			u.whyUnsafe = "a sidecar runs an older version"
+		default:
+			p.cmd.Starts = append(p.cmd.Starts, group.Target{Topic: u.Topic, Partition: u.Index, Offset: u.start})
+		}
+	}
+}
+
+// checkStarts removes the starts from the command if the sidecars refuse them. Unlike the pause itself, they need the
+// Read ACL on their topics.
+func (p *pauseChange) checkStarts(ctx context.Context) {
+	if len(p.cmd.Starts) == 0 {
+		return
+	}
+	_, err := p.kafka.validate(ctx, p.group, &p.cmd)
+	if !isRefusal(err) {
+		return
+	}
+
+	p.cmd.Starts = nil
+	for i := range p.uncommitted {
+		u := &p.uncommitted[i]
+		u.whyUnsafe = cmp.Or(u.whyUnsafe, fmt.Sprintf("the sidecars refuse that (%v)", err))
+	}
+}
+
+// consumedWithoutOffset returns, sorted, the command's partitions that members read or are about to, and that have no
+// offset.
+func (p *pauseChange) consumedWithoutOffset(ctx context.Context, d *group.Description) []group.Partition {
+	// Without the topics' metadata, the assignments have to do.
+	partitions, _ := p.kafka.subscribedPartitions(ctx, d)
+	for _, m := range d.Members {
+		for _, t := range m.Partitions {
+			for _, index := range t.Partitions {
+				partitions = append(partitions, group.Partition{Topic: t.Topic, Index: index})
+			}
+		}
+	}
+
+	partitions = slices.DeleteFunc(partitions, func(partition group.Partition) bool {
+		return !anyCovers(p.cmd.Targets, partition.Topic, partition.Index)
+	})
+	return withoutOffset(d, partitions)
+}
+
+// withoutOffset returns, sorted, those of the partitions in which the group has no offset.
+func withoutOffset(d *group.Description, partitions []group.Partition) (lacking []group.Partition) {
+	committed := committedIn(d)
+	for _, partition := range partitions {
+		if _, hasOffset := committed[partition]; !hasOffset {
+			lacking = append(lacking, partition)
+		}
+	}
+	slices.SortFunc(lacking, group.Partition.Compare)
+	return slices.Compact(lacking)
+}
+
+func committedIn(d *group.Description) map[group.Partition]int64 {
+	committed := map[group.Partition]int64{}
+	for _, o := range d.Offsets {
+		if o.Offset >= 0 {
+			committed[group.Partition{Topic: o.Topic, Index: o.Partition}] = o.Offset
+		}
+	}
+	return committed
+}
+
+// measureLogs looks up the start and the end of sorted partitions.
+func (k *kafkaClient) measureLogs(ctx context.Context, partitions []group.Partition) []uncommitted {
+	var logs []uncommitted
+	var topics []string
+	for _, partition := range partitions {
+		logs = append(logs, uncommitted{Partition: partition, start: -1, end: -1})
+		topics = append(topics, partition.Topic)
+	}
+	topics = slices.Compact(topics)
+
+	startOf, startErr := k.ListOffsets(ctx, remote.LogStart, topics...)
+	endOf, endErr := k.ListOffsets(ctx, remote.LogEnd, topics...)
+	if startErr != nil || endErr != nil {
+		return logs
+	}
+
+	for i := range logs {
+		log := &logs[i]
+		start, startErr := startOf(log.Topic, log.Index)
+		end, endErr := endOf(log.Topic, log.Index)
+		if startErr == nil && endErr == nil {
+			log.start = start
+			log.end = end
+		}
+	}
+	return logs
+}
+
+// applyStartRules fetches the missing offsets as a consumer would. That makes the sidecars store the position of a
+// matching --start rule, which the pause then leaves alone.
+func (p *pauseChange) applyStartRules(ctx context.Context) {
+	if len(p.uncommitted) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, remote.ListOffsetsTimeout)
+	defer cancel()
+
+	indexes := map[string][]int32{}
+	for _, u := range p.uncommitted {
+		// If the command cannot read the log's offsets, a rule would wait for them too.
+		if u.start >= 0 {
+			indexes[u.Topic] = append(indexes[u.Topic], u.Index)
+		}
+	}
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Group = p.group
+	for topic, partitions := range indexes {
+		req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: topic, Partitions: partitions})
+	}
+
+	// After an error, the pause stores the oldest offset or warns, as it does without a rule.
+	_, _ = p.kafka.Raw.Request(ctx, req)
+}
+
+// hasUncopiedStart reports whether an offset that the pause has stored is still on its way to the upstream cluster.
+func (p *pauseChange) hasUncopiedStart(d *group.Description) bool {
+	if d.OffsetCopy == nil || d.OffsetCopy.Problem != "" {
+		return false
+	}
+	return slices.ContainsFunc(d.OffsetCopy.Pending, func(o group.UnmirroredOffset) bool {
+		return slices.Contains(p.cmd.Starts, group.Target{Topic: o.Topic, Partition: o.Partition, Offset: o.Local})
+	})
+}
+
+// printPlannedStarts prints what the pause would do about the partitions without an offset.
+func (p *pauseChange) printPlannedStarts() {
+	var stored, unsafe []uncommitted
+	for _, u := range p.uncommitted {
+		if u.whyUnsafe == "" {
+			stored = append(stored, u)
+		} else {
+			unsafe = append(unsafe, u)
+		}
+	}
+
+	if len(stored) > 0 {
+		phrase.Fprintf(p.invocation.Stdout, "The group has no offset in %s. The pause stores the oldest one, "+
+			"so that no record is skipped.\n", listUncommitted(stored))
+		p.printReplay(stored)
+	}
+	p.warnOfSkip(unsafe)
+}
+
+// printStarts is printPlannedStarts after the pause. It leaves out the partitions that have got a commit meanwhile.
+func (p *pauseChange) printStarts(d *group.Description) {
+	committed := committedIn(d)
+	var stored, unsafe []uncommitted
+	for _, u := range p.uncommitted {
+		offset, hasOffset := committed[u.Partition]
+		switch {
+		case !hasOffset:
+			u.whyUnsafe = cmp.Or(u.whyUnsafe, "the members or the active sidecar have changed")
+			unsafe = append(unsafe, u)
+		case u.whyUnsafe == "" && offset == u.start:
+			stored = append(stored, u)
+		}
+	}
+
+	if len(stored) > 0 {
+		phrase.Fprintf(p.invocation.Stdout, "Stored the oldest offset in %s, where the group had none, "+
+			"so that no record is skipped.\n", listUncommitted(stored))
+		p.printReplay(stored)
+	}
+	p.warnOfSkip(unsafe)
+}
+
+// printReplay prints how to leave out the old records that the stored offsets bring back.
+func (p *pauseChange) printReplay(stored []uncommitted) {
+	records := 0
+	var replayed []uncommitted
+	for _, u := range stored {
+		if u.end > u.start {
+			records += int(u.end - u.start)
+			replayed = append(replayed, u)
+		}
+	}
+	if records == 0 {
+		return
+	}
+
+	out := p.invocation.Stdout
+	phrase.Fprintf(out, "A consumer with auto.offset.reset=latest then also gets %s from before the pause. "+
+		"To prevent that, run this during the pause:\n", phrase.Quantity(records, "record"))
+	p.printSeeks(out, replayed, p.endPosition)
+}
+
+// warnOfSkip prints the two ways to give partitions an offset.
+func (p *pauseChange) warnOfSkip(unsafe []uncommitted) {
+	if len(unsafe) == 0 {
+		return
+	}
+	var reasons []string
+	for _, u := range unsafe {
+		if !slices.Contains(reasons, u.whyUnsafe) {
+			reasons = append(reasons, u.whyUnsafe)
+		}
+	}
+
+	stderr := p.invocation.Stderr
+	phrase.Fprintf(stderr, "warning: %s. The pause stores no offset there, because %s.\n",
+		report.SkipWarning(listUncommitted(unsafe)), strings.Join(reasons, ", or "))
+	fmt.Fprintln(stderr, "To continue where the log ended before the pause, run this during the pause:")
+	p.printSeeks(stderr, unsafe, p.endPosition)
+	fmt.Fprintln(stderr, "Or, to read the whole log:")
+	p.printSeeks(stderr, unsafe, startPosition)
+}
+
+func startPosition(u uncommitted) string {
+	if u.start < 0 {
+		return "earliest"
+	}
+	return strconv.FormatInt(u.start, 10)
+}
+
+func (p *pauseChange) endPosition(u uncommitted) string {
+	if u.end < 0 {
+		return timePosition(p.plannedAt)
+	}
+	return strconv.FormatInt(u.end, 10)
+}
+
+// printSeeks prints one command for each distinct position.
+func (p *pauseChange) printSeeks(w io.Writer, all []uncommitted, positionOf func(uncommitted) string) {
+	targets := map[string][]group.Target{}
+	for _, u := range all {
+		position := positionOf(u)
+		targets[position] = append(targets[position], group.Target{Topic: u.Topic, Partition: u.Index})
+	}
+
+	for _, position := range slices.Sorted(maps.Keys(targets)) {
+		flags := topicArgs(targets[position]...) + " --to " + position + " --live"
+		phrase.Fprintf(w, "  %s\n", p.commandLine(group.SeekAction, flags))
+	}
+}
+
+// warnOfEarlierPause names those of the partitions that are paused already, and still have no offset.
+func (p *pauseChange) warnOfEarlierPause(d *group.Description, partitions []group.Partition) {
+	pauses := d.Control.Pauses
+	var unsafe []uncommitted
+	for _, partition := range withoutOffset(d, partitions) {
+		if pauses.Has(partition) {
+			unsafe = append(unsafe, uncommitted{Partition: partition, start: -1, end: -1})
+		}
+	}
+	if len(unsafe) == 0 {
+		return
+	}
+
+	stderr := p.invocation.Stderr
+	phrase.Fprintf(stderr, "warning: %s.\n", report.SkipWarning(listUncommitted(unsafe)))
+	fmt.Fprintln(stderr, "To read what was written since the last 'groups pause' (give an earlier time if that "+
+		"extended a pause):")
+	p.printSeeks(stderr, unsafe, func(u uncommitted) string { return timePosition(pauses.Of(u.Partition).Since) })
+	fmt.Fprintln(stderr, "Or, to read the whole log:")
+	p.printSeeks(stderr, unsafe, startPosition)
+}
+
+func timePosition(at time.Time) string { return at.Truncate(time.Millisecond).Format(time.RFC3339Nano) }
+
+func listUncommitted(all []uncommitted) string {
+	var partitions []group.Partition
+	for _, u := range all {
+		partitions = append(partitions, u.Partition)
+	}
+	return listPartitions(partitions)
+}

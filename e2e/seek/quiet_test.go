@@ -1,0 +1,154 @@
+//go:build e2e
+
+package seek
+
+import (
+	"fmt"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// quietGroup is a librdkafka consumer with the default settings, and so with auto.offset.reset=latest. It has committed
+// in partition 0 of its topic. Partition 1 has only records from before its time.
+type quietGroup struct {
+	*testing.T
+	name, addr string
+	producer   *kgo.Client
+	consumer   *lab.Process
+	oldRecords int
+}
+
+func startQuietGroup(t *testing.T, k *lab.Kafka, addr, name string, oldRecords int) *quietGroup {
+	g := &quietGroup{T: t, name: rig.CreateTopic(t, k, name, 2), addr: addr, oldRecords: oldRecords}
+	g.producer = rig.NewClient(t, k.Addrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	g.produce(1, oldRecords)
+	g.startConsumer()
+
+	rig.Repeat(t, func() { g.producer.Produce(t.Context(), &kgo.Record{Topic: g.name}, nil) })
+	rig.WaitAnyOffset(t, rig.NewAdmin(t, k.Addrs()), g.name)
+	return g
+}
+
+func (g *quietGroup) startConsumer() {
+	kcat := exec.Command("kcat", "-b", g.addr, "-G", g.name, "-u", "-E", "-f", `got %p %o\n`, g.name)
+	g.consumer = rig.StartBackground(g.T, "kcat", kcat)
+}
+
+func (g *quietGroup) produce(partition int32, count int) {
+	var records []*kgo.Record
+	for range count {
+		records = append(records, &kgo.Record{Topic: g.name, Partition: partition})
+	}
+	rig.Check(g.T, g.producer.ProduceSync(rig.Context(g.T), records...).FirstErr())
+}
+
+func (g *quietGroup) run(command string) string {
+	out, err := rig.TryCLI(g.T, strings.Fields("groups "+command+" --bootstrap "+g.addr+" "+g.name)...)
+	g.Logf("%s:\n%s", command, out)
+	rig.Check(g.T, err)
+	return out
+}
+
+// pause pauses the group, and then writes ten records to the quiet partition.
+func (g *quietGroup) pause(flags string) string {
+	defer g.produce(1, 10)
+	return g.run("pause --execute " + flags)
+}
+
+// followAdvice runs the first seek in a command's output.
+func (g *quietGroup) followAdvice(out string) {
+	rig.CheckContains(g.T, out, "will skip")
+	rig.RunCLI(g.T, strings.Fields(regexp.MustCompile(`groups seek .*`).FindString(out)))
+}
+
+// expectReadFrom checks that the consumer reads the quiet partition from exactly this offset to its end.
+func (g *quietGroup) expectReadFrom(first int) {
+	var want []string
+	for offset := first; offset < g.oldRecords+10; offset++ {
+		want = append(want, fmt.Sprint("got 1 ", offset))
+	}
+	wait.NoError(g.T, func() error {
+		isOther := func(line string) bool { return !strings.HasPrefix(line, "got 1 ") }
+		if got := slices.DeleteFunc(slices.Clone(g.consumer.Lines()), isOther); !slices.Equal(got, want) {
+			return fmt.Errorf("the consumer has printed %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
+func TestPauseSkipsNothingInQuietPartition(t *testing.T) {
+	t.Parallel()
+	rig.UseDefaults(t, "--start")
+	k := rig.SharedLiveKafka(t)
+
+	cases := map[string]func(*testing.T, string){
+		"until": func(t *testing.T, name string) {
+			g := startQuietGroup(t, k, rig.StartSidecar(t, k).Addr(), name, 0)
+			g.pause("--until 30s")
+			g.expectReadFrom(0)
+		},
+		"long-log": func(t *testing.T, name string) {
+			g := startQuietGroup(t, k, rig.StartSidecar(t, k).Addr(), name, 1001)
+			g.followAdvice(g.pause(""))
+			g.run("resume --execute")
+			g.expectReadFrom(1001)
+		},
+		"lost-disk": func(t *testing.T, name string) {
+			s := rig.StartSidecar(t, k)
+			g := startQuietGroup(t, k, s.Addr(), name, 3)
+			g.pause("")
+			s.Kill()
+			g.consumer.Kill()
+			rig.Check(t, s.Wipe())
+			rig.Check(t, s.Up())
+			g.startConsumer()
+			rig.WaitExplained(t, s, g.name, "paused")
+			g.run("resume --execute")
+			g.expectReadFrom(0)
+		},
+		"new-start-rule": func(t *testing.T, name string) {
+			s := rig.StartSidecar(t, k)
+			g := startQuietGroup(t, k, s.Addr(), name, 5)
+			s.Kill()
+			s.Args = append(s.Args, "--start", "*/*=2")
+			rig.Check(t, s.Up())
+			g.pause("")
+			g.run("resume --execute")
+			g.expectReadFrom(2)
+		},
+		"older-sidecars": func(t *testing.T, name string) {
+			c := rig.OlderCluster(t, k, "0.6.0")
+			upgraded := rig.RunningExcept(c, rig.ActiveSidecar(t, c))[0]
+			rig.Upgrade(t, c, upgraded)
+			g := startQuietGroup(t, k, upgraded.Addr(), name, 0)
+			if out := g.pause(""); rig.ActiveSidecar(t, c) != upgraded {
+				g.followAdvice(out)
+			}
+			g.run("resume --execute")
+			g.expectReadFrom(0)
+		},
+		"suspended-broker": func(t *testing.T, name string) {
+			own := rig.OwnKafkaWith(t, lab.KafkaConfig{Props: map[string]string{"broker.session.timeout.ms": "60000"}})
+			g := startQuietGroup(t, own, rig.StartSidecar(t, own).Addr(), name, 3)
+			rig.Check(t, own.Brokers[0].Signal(syscall.SIGSTOP))
+			out := g.run("pause --execute")
+			rig.Check(t, own.Brokers[0].Signal(syscall.SIGCONT))
+			g.produce(1, 10)
+			g.followAdvice(out)
+			g.run("resume --execute")
+			g.expectReadFrom(3)
+		},
+	}
+	rig.RunEach(t, cases, len(cases), func(t *testing.T, name string, test func(*testing.T, string)) {
+		test(t, "quiet-"+name)
+	})
+}
