@@ -175,7 +175,7 @@ func TestSuspendedFirstSidecarJoinsTheOthers(t *testing.T) {
 // A survivor of either version recovers, and the lost sidecars of the other version return and join it.
 func TestRecoveryInMixedCluster(t *testing.T) {
 	t.Parallel()
-	for _, version := range []string{rig.VersionWithRecovery, rig.VersionLatest} {
+	for _, version := range []string{rig.VersionWithRecovery, rig.VersionWithViews, rig.VersionLatest} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
 			testRecoveryInMixedCluster(t, version)

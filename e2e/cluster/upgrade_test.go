@@ -56,6 +56,11 @@ func TestRollingUpgradeFromVersionWithSeeks(t *testing.T) {
 	rig.CheckRollingUpgrade(t, rig.VersionWithSeeks, "here")
 }
 
+func TestRollingUpgradeFromVersionWithViews(t *testing.T) {
+	t.Parallel()
+	rig.CheckRollingUpgrade(t, rig.VersionWithViews, "here")
+}
+
 func TestRollingUpgradeFromVersionWithRecovery(t *testing.T) {
 	t.Parallel()
 	rig.CheckRollingUpgrade(t, rig.VersionWithRecovery, "here")

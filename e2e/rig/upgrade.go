@@ -16,7 +16,8 @@ const (
 	VersionWithKIP848   = "0.2.0"
 	VersionWithSeeks    = "0.3.0"
 	VersionWithRecovery = "0.4.0"
-	VersionLatest       = "0.5.0"
+	VersionWithViews    = "0.5.0" // the first whose commands need no admin port
+	VersionLatest       = "0.6.0"
 )
 
 // CheckRollingUpgrade upgrades a cluster, on the same data directories, while a group of each protocol reads. In every

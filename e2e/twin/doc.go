@@ -7,6 +7,7 @@
 //	go test -tags e2e ./e2e/twin                                      the stories in twin_test.go
 //	go test -tags e2e ./e2e/twin -timeout 2h -run Seeded -seeds 100   stories drawn from the seeds 0 to 99
 //	go test -tags e2e ./e2e/twin -run Seeded/^42$ -seeds 100          one of those again
+//	go test -tags e2e ./e2e/twin -timeout 1h -run Aged -seeds 30      stories that start from an old cluster
 //
 // # Stories
 //
@@ -36,11 +37,21 @@
 //	restart-broker
 //	suspend-broker SECONDS   the story continues meanwhile
 //	reset                    rewind the stopped group at the broker
+//	age MIB                  see below
 //	diagnose                 wait until 'groups explain' advises a pause
 //	await-probe POD          wait until the liveness probe has failed often enough for a restart
 //	pause PODS               pause their partitions, until "resume"
 //	undo                     wait 10 s, and rewind the running group by that much
 //	handover, adopt
+//
+// # Age
+//
+// The step age adds some MiB of commits to the sidecars' log. With 20, they take a snapshot and compact it. The step
+// also leaves idle groups behind, and revokes the ACLs of a retired topic in which both groups have an offset.
+//
+// The source of such a story has a quiet partition, which every pause includes. It gets its first records during the
+// first pause, or else at the end. The verdict also checks that the idle groups keep their offsets, and that undo still
+// reaches a time from before the story's events.
 //
 // # Verdict
 //

@@ -20,7 +20,6 @@ func (e event) mentions(words ...string) bool {
 // drawStory returns a story of two events, which overlap in about half of the stories. At least one is an incident.
 func drawStory(seed uint64) string {
 	r := rand.New(rand.NewPCG(seed, 0))
-	library := []string{"java", "librdkafka", "franz-go", "librdkafka", "franz-go"}[seed%5] // Java takes the most CPU
 	d := dice{Rand: r, kind: kinds[seed%6], pods: 1 + r.IntN(2+r.IntN(7))}
 
 	start, first, second := "start", d.podEvent(), d.incident()
@@ -34,8 +33,33 @@ func drawStory(seed uint64) string {
 		first, second = second, first
 	}
 
-	steps := event{fmt.Sprint(library, " ", d.kind, " ", d.pods), start, "settle"}
-	if r.IntN(3) > 0 && mayOverlap(first, second) && mayOverlap(second, first) {
+	return d.tell(seed, event{start, "settle"}, first, second)
+}
+
+// drawAgedStory is like drawStory for an old cluster. One of its events is a deploy or a failure of pods.
+func drawAgedStory(seed uint64) string {
+	r := rand.New(rand.NewPCG(seed, 1))
+	// With more pods, one could get only the quiet partition, and look idle.
+	d := dice{Rand: r, kind: kinds[seed%6], pods: 2 + r.IntN(3)}
+
+	first, second := d.podEvent(), d.incident()
+	if r.IntN(3) == 0 {
+		first = d.rollout("roll")
+	}
+	if r.IntN(2) == 0 {
+		first, second = second, first
+	}
+
+	// Before its first snapshot, a cluster replays its whole log to each new sidecar.
+	age := []int{2, snapshotAge, snapshotAge, snapshotAge}[r.IntN(4)]
+	return d.tell(seed, event{"start", "settle", fmt.Sprint("age ", age), "settle"}, first, second)
+}
+
+// tell returns the story in which two events follow the opening steps.
+func (d dice) tell(seed uint64, opening, first, second event) string {
+	library := []string{"java", "librdkafka", "franz-go", "librdkafka", "franz-go"}[seed%5] // Java takes the most CPU
+	steps := append(event{fmt.Sprint(library, " ", d.kind, " ", d.pods)}, opening...)
+	if d.IntN(3) > 0 && mayOverlap(first, second) && mayOverlap(second, first) {
 		steps = append(steps, d.interleave(first, second)...)
 	} else {
 		steps = slices.Concat(steps, first, event{"settle"}, second)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // settle waits until the application reads normally, and starts the next episode.
@@ -17,7 +18,11 @@ func (s *side) settle() {
 	from := s.source.end()
 	s.await(func() error { return s.verifyReading(from) })
 	if s.stuck == nil { // until its first commit is in Kafka, a lost group starts at the end on either side
-		rig.WaitAnyOffset(s.t, rig.NewAdmin(s.t, s.broker), s.name)
+		admin := rig.NewAdmin(s.t, s.broker)
+		wait.For(s.t, "a commit in Kafka", func() bool {
+			offsets, _ := admin.FetchOffsets(rig.Context(s.t), s.name)
+			return len(offsets[s.source.topic]) > 0
+		})
 	}
 
 	migrations := len(s.logged("handing it over|adopting|migration started|group migrated"))

@@ -20,6 +20,7 @@ var sharedSteps = map[string]func(*twin, step){
 	"restart-broker": (*twin).restartBroker,
 	"suspend-broker": (*twin).suspendBroker,
 	"reset":          (*twin).reset,
+	"age":            (*twin).age,
 	"diagnose":       (*twin).diagnose,
 	"await-probe":    (*twin).awaitProbe,
 	"pause":          (*twin).pause,
@@ -90,10 +91,16 @@ func (w *twin) pause(next step) {
 		return
 	}
 
+	if w.isAged() {
+		p.partitions = append(p.partitions, quietPartition)
+	}
 	list := strings.ReplaceAll(strings.Trim(fmt.Sprint(p.partitions), "[]"), " ", ",")
 	err := w.execute(append(w.pauseCommand("pause"), "--topic", s.source.topic+":"+list)...)
 	if err == nil {
 		p.silence = &span{from: time.Now()}
+		if w.isAged() {
+			s.source.wake()
+		}
 	} else if strings.Contains(err.Error(), "cannot pause") { // after any other error, it may be in force
 		return
 	}

@@ -26,6 +26,7 @@ type outcome struct {
 	repeated      int // further copies of records in the output, which no rewind explains
 	fatal         []string
 	restarted     []string
+	forgotten     []string
 	stuck         error
 }
 
@@ -61,14 +62,18 @@ type output map[int]map[int64][]time.Time
 func (s *side) outcome() (o outcome) {
 	copies := s.readOutput()
 	s.note(func(j *journal) { o = j.outcome(copies) })
+	if s.isAged() {
+		o.skipped += quietRecords - len(copies[quietPartition])
+	}
+	o.forgotten = s.forgotten
 	o.stuck = s.stuck
 	return o
 }
 
 func (j *journal) outcome(copies output) outcome {
 	o := outcome{episodes: slices.Clone(j.episodes), fatal: j.fatal, restarted: j.restarted}
-	for _, partition := range copies {
-		o.countCopies(partition, j.rewinds)
+	for partition := range partitions {
+		o.countCopies(copies[partition], j.rewinds)
 	}
 
 	slices.SortStableFunc(j.reads, func(a, b read) int { return a.at.Compare(b.at) })

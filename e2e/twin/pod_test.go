@@ -139,7 +139,7 @@ func (p *pod) command() *exec.Cmd {
 		addr = p.sidecar.Addr()
 	}
 	args := []string{addr, s.source.topic, s.name, s.name, s.kind, fmt.Sprint(s.name, "-", p.number)}
-	for i := p.number; i < partitions; i += s.story.pods {
+	for i := p.number; i < s.sourcePartitions(); i += s.story.pods {
 		args = append(args, strconv.Itoa(i))
 	}
 	cmd := rig.Apps()[s.library].Command(s.t, "app", args...)

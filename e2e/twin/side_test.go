@@ -36,6 +36,10 @@ type side struct {
 	resetTarget int64 // an offset that the application read at the end of the first episode
 	stuck       error // the first wait that did not end
 
+	// These are used only with sidecars, in an aged story.
+	undoPoint undoPoint
+	forgotten []string // what the sidecars knew after the step age, and no longer know
+
 	mu        sync.Mutex
 	processes []*lab.Process
 	journal   journal
@@ -149,7 +153,7 @@ func (s *side) note(use func(*journal)) {
 
 func (s *side) noteLine(app *lab.Process, line string) {
 	r, micros := read{by: app}, int64(0)
-	if n, _ := fmt.Sscanf(line, "read %d %d %d", &micros, &r.Partition, &r.Offset); n == 3 {
+	if n, _ := fmt.Sscanf(line, "read %d %d %d", &micros, &r.Partition, &r.Offset); n == 3 && r.Partition != quietPartition {
 		r.at = time.UnixMicro(micros)
 		r.written = s.source.timeOf(r.Offset)
 		s.note(func(j *journal) { j.addRead(r) })

@@ -12,17 +12,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// source is the topic that both sides read. Each partition gets one record a second.
+// source is the topic that both sides read. Each busy partition gets one record a second.
 type source struct {
 	topic string
+	// wake writes the records of the quiet partition, unless it has done so already.
+	wake func()
 
 	mu        sync.Mutex
 	writtenAt []time.Time // by offset
 }
 
-func startSource(t *testing.T, k *lab.Kafka, topic string) *source {
-	s := &source{topic: rig.CreateTopic(t, k, topic, partitions)}
+func startSource(t *testing.T, k *lab.Kafka, topic string, allPartitions int) *source {
+	s := &source{topic: rig.CreateTopic(t, k, topic, int32(allPartitions))}
 	client := rig.NewClient(t, k.Addrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1))
+	s.wake = sync.OnceFunc(func() {
+		for range quietRecords {
+			client.Produce(t.Context(), &kgo.Record{Topic: topic, Partition: quietPartition}, nil)
+		}
+	})
 	go func() {
 		for tick := time.Tick(time.Second); t.Context().Err() == nil; <-tick {
 			s.mu.Lock()

@@ -15,7 +15,11 @@ import (
 
 const (
 	maxPods    = 11 // with a stray consumer
-	partitions = 12
+	partitions = 12 // that get a record each second
+
+	// The source of an aged story has one more partition, which stays empty until it gets quietRecords at once.
+	quietPartition = partitions
+	quietRecords   = 10
 )
 
 var kinds = []string{"eager", "cooperative", "kip848", "static", "assign", "transactional"}
@@ -68,4 +72,14 @@ func (s story) has(verbs ...string) bool {
 // hasStableNames reports whether a pod must stop before its replacement starts, as in a StatefulSet.
 func (s story) hasStableNames() bool {
 	return s.kind == "static" || s.kind == "assign" || s.kind == "transactional"
+}
+
+func (s story) isAged() bool { return s.has("age") }
+
+// sourcePartitions returns the number of partitions in the source topic.
+func (s story) sourcePartitions() int {
+	if s.isAged() {
+		return partitions + 1
+	}
+	return partitions
 }

@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	seeds      = flag.Uint64("seeds", 0, "how many stories TestSeededStories draws")
+	seeds      = flag.Uint64("seeds", 0, "how many stories TestSeededStories and TestAgedStories draw")
 	keepOutput = flag.Bool("keep-output", false, "save the pods' output also if a story passes")
 	atOnce     = flag.Int("stories", 10, "how many stories run at a time")
 )
@@ -44,6 +44,10 @@ var stories = map[string]string{
 	"reset-transactions":  `franz-go transactional 2; start; settle; wait 10; stop; reset; start`,
 	"slow-and-paused":     `franz-go eager 3; start; settle; slow 0; wait 10; pause 1; fast 0; wait 10; resume`,
 	"undo-and-migrate":    `librdkafka cooperative 2; start; settle; handover; settle; adopt; settle; undo`,
+
+	"aged-rollout":  `franz-go cooperative 3; start; settle; age 2; settle; roll; wait 10`,
+	"aged-pause":    `librdkafka eager 3; start; settle; age 20; settle; pause 0; roll; resume`,
+	"aged-rollback": `librdkafka cooperative 2; start; settle; age 2; settle; roll; settle; roll direct`,
 }
 
 func TestStories(t *testing.T) {
@@ -58,10 +62,14 @@ func TestStories(t *testing.T) {
 }
 
 // In a drawn story, a command may be refused: there may be no quorum, or Kafka may own the group.
-func TestSeededStories(t *testing.T) {
+func TestSeededStories(t *testing.T) { playSeeds(t, drawStory) }
+
+func TestAgedStories(t *testing.T) { playSeeds(t, drawAgedStory) }
+
+func playSeeds(t *testing.T, draw func(seed uint64) string) {
 	drawn := map[string]string{}
 	for seed := range max(*seeds, 3) {
-		drawn[fmt.Sprint(seed)] = drawStory(seed)
+		drawn[fmt.Sprint(seed)] = draw(seed)
 	}
 	binary, k := currentBinary(t), startKafka(t)
 	rig.RunEach(t, drawn, *atOnce, func(t *testing.T, _, text string) { newTwin(t, k, binary, text).expectNoWorse() })
@@ -89,6 +97,11 @@ func TestKnownFaultsAreFound(t *testing.T) {
 			"frozen-and-stray":    "a healthy member's partition stops",
 			"reset-and-suspended": "a rewind misses",
 		},
+		"0.6.0": {
+			"aged-rollout":  "it forgets a time that undo could reach",
+			"aged-pause":    "it skips 10 records",
+			"aged-rollback": "longer",
+		},
 	} {
 		t.Run(version, func(t *testing.T) {
 			binary := rig.BuildVersion(t, version)
@@ -113,7 +126,12 @@ func TestManualListsAcceptedDifferences(t *testing.T) {
 
 // startKafka starts a broker with Kafka's default group settings.
 func startKafka(t *testing.T) *lab.Kafka {
-	props := map[string]string{"group.initial.rebalance.delay.ms": "3000", "broker.session.timeout.ms": "60000"}
+	props := map[string]string{
+		"group.initial.rebalance.delay.ms": "3000",
+		"broker.session.timeout.ms":        "60000",
+		"authorizer.class.name":            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"allow.everyone.if.no.acl.found":   "true",
+	}
 	_, err := lab.Build("./e2e/clients/franz") // now, so that no story waits for it
 	rig.Check(t, err)
 	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Props: props})
@@ -136,7 +154,7 @@ func newTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
 		k = startKafka(t)
 	}
 	name := "twin-" + strings.ToLower(filepath.Base(t.Name()))
-	source := startSource(t, k, name)
+	source := startSource(t, k, name, story.sourcePartitions())
 	t.TempDir() // the first call registers the removal, which must come after the sides have closed
 	newSide := func(suffix string) *side {
 		s := &side{t: t, story: story, name: rig.CreateTopic(t, k, name+suffix, 1), broker: k.Addrs(), source: source}
@@ -146,6 +164,9 @@ func newTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
 	}
 	w := &twin{t: t, story: story, kafka: k, alone: newSide("-kafka"), sidecars: newSide("-sidecars")}
 	w.sidecars.addSidecars(binary)
+	if story.isAged() {
+		w.addRetiredTopic()
+	}
 	return w
 }
 
@@ -182,6 +203,13 @@ func (w *twin) play() {
 }
 
 func (w *twin) outcomes() (alone, sidecars outcome) {
+	if w.isAged() {
+		w.alone.source.wake()
+		w.sidecars.checkUndoPoint()
+		w.sidecars.checkIdleGroups()
+		w.alone.settle()
+		w.sidecars.settle()
+	}
 	alone, sidecars = w.alone.outcome(), w.sidecars.outcome()
 	w.t.Logf("%s\nKafka alone:   %v\nwith sidecars: %v", w.t.Name(), alone, sidecars)
 	if alone.stuck != nil {

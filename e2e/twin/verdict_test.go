@@ -84,6 +84,7 @@ func (s story) compare(kafka, sidecars outcome) (problems []string) {
 	failIf(sidecars.stuck != nil, "it does not settle: %v", sidecars.stuck)
 	failIf(sidecars.skipped > 0, "it skips %d records", sidecars.skipped)
 	failIf(sidecars.notRewound > 0, "a rewind misses %d records", sidecars.notRewound)
+	failIf(len(sidecars.forgotten) > 0, "it forgets %s", strings.Join(sidecars.forgotten, " and "))
 	failIf(sidecars.readInPause > 0, "it reads %d records of paused partitions", sidecars.readInPause)
 	failIf(sidecars.repeated > 0 && s.kind == "transactional", "its transactions repeat %d records", sidecars.repeated)
 	failIf(sidecars.shared > kafka.shared+heartbeat, "a partition has two readers for %d s", sidecars.shared)
