@@ -158,3 +158,11 @@ func moveSidecar(spec *yaml.Node, position int) {
 	others := slices.DeleteFunc(list.Content, func(container *yaml.Node) bool { return container == sidecar })
 	list.Content = slices.Insert(others, position, sidecar)
 }
+
+// putEarlyContainersFirst names the early containers in the sidecar's patch, because a patch orders those that it names.
+func (w *workload) putEarlyContainersFirst(patch *yaml.Node) {
+	list := nodeAt(patch, w.podPath("spec", "initContainers")...)
+	for i, container := range w.earlyContainers() {
+		list.Content = slices.Insert(list.Content, i, mapping("name", textNode(text(container, "name"))))
+	}
+}

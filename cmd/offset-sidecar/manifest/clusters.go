@@ -29,6 +29,9 @@ func (m *mention) reachesUpstream() bool {
 
 // readApplication finds the workload's mentions, and assigns each address to a cluster by comparing it with --upstream.
 func (w *workload) readApplication() {
+	seeds, _ := w.readUpstream() // borrowUpstream reports the error if the workload is selected
+	w.Upstream = slices.Concat(w.Upstream, seeds)
+
 	for _, container := range w.containers() {
 		if !w.runsBroker(container) {
 			w.mentions = append(w.mentions, w.findMentions(container)...)
@@ -133,7 +136,7 @@ func (w *workload) matchesUpstream() bool {
 
 // assignClusters completes the work of readApplication for the selected workloads.
 func assignClusters(workloads []*workload) error {
-	if !slices.ContainsFunc(workloads, (*workload).matchesUpstream) {
+	if workloads[0].upstreamFrom == nil && !slices.ContainsFunc(workloads, (*workload).matchesUpstream) {
 		if err := assumeUpstream(workloads); err != nil {
 			return err
 		}

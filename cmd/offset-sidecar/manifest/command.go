@@ -16,6 +16,9 @@ type commandLine [][]string
 // readCommandLine returns the command that is running, with a placeholder for the join token.
 func readCommandLine(c *subcommand.Invocation) commandLine {
 	line := commandLine{append(strings.Fields(c.CommandPath()), c.Args...)}
+	if len(c.Args) == 0 {
+		line = line.withFile("-")
+	}
 	for _, flag := range c.Command.Flags {
 		name := flag.Names()[0]
 		_, isList := flag.(*cli.StringSliceFlag)
@@ -38,6 +41,13 @@ func (l commandLine) with(name string, values ...string) commandLine {
 	for _, value := range values {
 		line = append(line, []string{"--" + name, value})
 	}
+	return line
+}
+
+// withFile returns the command with one more input.
+func (l commandLine) withFile(path string) commandLine {
+	line := slices.Clone(l)
+	line[0] = append(slices.Clone(l[0]), path)
 	return line
 }
 

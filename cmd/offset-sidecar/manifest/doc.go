@@ -1,5 +1,5 @@
 // Package manifest implements 'offset-sidecar manifest', which adds a sidecar to a Kubernetes workload and prints a
-// patch or the whole file.
+// patch or the whole input, or writes a Kustomize component.
 //
 // It only transforms YAML and never contacts a cluster. Its output is usually applied unread, so if the result is known
 // not to work, it prints nothing and fails with the command that would work. A mere suspicion becomes a note on stderr.
@@ -10,6 +10,9 @@
 //	input.go         reading files and folders
 //	output.go        printing documents, each in its author's style
 //	layout.go        keeping the lines of an object that have not changed
+//	component.go     the patches of a Kustomize component
+//	componentdir.go  its files, with component.tmpl
+//	report.go        notes and warnings
 //	known.go         the table of the names, images and addresses that are recognized
 //	selection.go     which workloads get a sidecar
 //	workload.go      the sidecar's settings
@@ -18,11 +21,13 @@
 //	setting.go       a container's variables, arguments and mounted files
 //	mention.go       finding addresses and protocols in those settings
 //	clusters.go      which cluster each address and protocol belongs to
+//	upstream.go      --upstream-from, and the warnings about a literal --upstream
 //	rewire.go        pointing those of the upstream cluster at the sidecar
 //	sideeffects.go   other connections that share a rewired protocol or variable
 //	security.go      whether the sidecar needs a login, and a properties file for it
 //	login.go         giving the sidecar the variables and mounts that its login needs
 //	neighbours.go    autoscalers, network policies and other things that the sidecar affects
+//	resources.go     the pod's CPU and memory
 //	liveness.go      --liveness-probe
 //	command.go       the corrected command line in a refusal
 package manifest

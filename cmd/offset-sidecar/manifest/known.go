@@ -45,6 +45,10 @@ const (
 	kafkaScheme   // of a URL's scheme: a broker may follow it
 	otherService  // of NAME=HOST:PORT: it is not a broker, even on a broker's port
 	securityHint  // of NAME=VALUE: Kafka may need TLS or a login
+
+	loginSwitchedOff // of NAME=VALUE: the application does not use its user name and password
+	storeFile        // of a path or NAME=PATH: it is a key store or a trust store
+	pemFile          // of the same: it has no store password
 )
 
 // kafkaWord matches the part of a name that ties it to Kafka.
@@ -68,6 +72,7 @@ var known = []struct {
 	{tlsSwitchName, `(kafka|redpanda)[-_.]*(net[-_.]|use[-_.]?|enable[-_.]?)?(tls|ssl)([-_.]*enabled?)?$`, ""},
 	{protectedName, `listeners$|advertised?[-_.]|controller[-_.]quorum`, ""},
 	{protectedName, `password$`, ""},
+	{protectedName, `^keda_upstream$`, ""},
 	{serverName, `^kafka_(cfg_)?(advertised_listeners|advertised_host_name|process_roles)$`, ""},
 	{serverName, `^kafka_(cfg_)?(listener_security_protocol_map|controller_quorum_voters)$`, ""},
 	{nestedName, `(protocol([-_.]config)?|tls|ssl|enabled?)$`, ""},
@@ -127,6 +132,9 @@ var known = []struct {
 	{meshProxy, `^(istio-proxy|linkerd-proxy|kuma-sidecar|consul-dataplane)$`, ""},
 	{securityHint, `sasl|jaas|trust[-_]?store`, ""},
 	{securityHint, kafkaWord + `[\w.-]*(password|api_?key|secret|ssl|tls|ca_ce?rt)`, ""},
+	{loginSwitchedOff, `(sasl|` + kafkaWord + `[\w.]*auth[a-z]*)([_.]*(enabled?|type|mechanism))?=(false|no|none|0)$`, ""},
+	{storeFile, `store|\.(jks|p12|pfx|pkcs12)$`, ""},
+	{pemFile, `\.(pem|crt|cer|cert|key)$`, ""},
 }
 
 // knownPatterns has the pattern of each row of known. They are compiled on demand, so that a running sidecar does not

@@ -19,7 +19,8 @@ import (
 // platformSecrets is where Kubernetes and the webhooks of cloud providers mount files in every container.
 const platformSecrets = "/var/run/secrets"
 
-// login is the --upstream-config file, and what it needs in the pod. It is empty without that flag.
+// login is the --upstream-config file, and what it needs in the pod. Without that flag, it has only the
+// variables of --upstream-from.
 type login struct {
 	auth.Outline
 	File       string   // local path
@@ -120,6 +121,9 @@ func (w *workload) connectsUpstream(container *yaml.Node) bool {
 
 // findLentVariable returns the definition of a variable that the sidecar should get, or nil.
 func (w *workload) findLentVariable(name string) *setting {
+	if slices.Contains(w.upstreamFrom, name) {
+		return findVariable(w.upstreamEnvironment(), name)
+	}
 	lenders := w.lenders()
 
 	// After an earlier run, the application's protocol is the one for the sidecar, which alone has the original.
@@ -159,9 +163,7 @@ func (w *workload) borrowVariable(name string) bool {
 func (w *workload) borrowDefinition(name string, variables []*setting) bool {
 	s := findVariable(variables, name)
 	if s == nil {
-		sources := filter(variables, func(s *setting) bool {
-			return s.kind == hiddenVariables && strings.HasPrefix(name, text(s.node, "prefix"))
-		})
+		sources := hiddenSourcesOf(name, variables)
 		for _, source := range sources {
 			w.Login.envFrom = appendOnce(w.Login.envFrom, source.node)
 		}

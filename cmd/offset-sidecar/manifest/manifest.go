@@ -43,6 +43,12 @@ func Command(p *subcommand.Program) *cli.Command {
 	own := []cli.Flag{
 		&cli.BoolFlag{Name: "full", Usage: "print all of FILE with the sidecar added, " +
 			"plus the Service for peer discovery, for 'kubectl apply'"},
+		&cli.StringFlag{Name: "component",
+			Usage: "write a Kustomize component with the sidecar and its objects to the folder `DIR`"},
+		&cli.StringFlag{Name: "upstream-from",
+			Usage: "take the brokers from the application's `VARIABLE` (or two, as in KAFKA_HOST:KAFKA_PORT), " +
+				"and so from its ConfigMap or Secret; --upstream then only lists more addresses to rewire"},
+		&cli.BoolFlag{Name: "fail-on-warning", Usage: "produce no result if there is a warning"},
 		&cli.BoolFlag{Name: "rewire", Usage: "replace upstream addresses in the application's environment and " +
 			"arguments with the sidecar's; by default they are only listed"},
 		&cli.StringSliceFlag{Name: "name",
@@ -58,8 +64,9 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.BoolFlag{Name: "ipv6-only",
 			Usage: "for pods without an IPv4 address: give the application localhost instead of 127.0.0.1"},
 		&cli.BoolFlag{Name: "spread", Usage: "spread the pods across nodes, unless they have spread constraints"},
-		&cli.BoolFlag{Name: "disruption-budget", Usage: "with --full, add a PodDisruptionBudget"},
-		&cli.BoolFlag{Name: "network-policy", Usage: "with --full, add a NetworkPolicy for the peer ports"},
+		&cli.BoolFlag{Name: "disruption-budget", Usage: "with --full or --component, add a PodDisruptionBudget"},
+		&cli.BoolFlag{Name: "network-policy",
+			Usage: "with --full or --component, add a NetworkPolicy for the peer ports"},
 		&cli.StringFlag{Name: "default-deny", Usage: "add a NetworkPolicy that opens only what the sidecars need, " +
 			"where other policies deny this `TRAFFIC`: ingress, egress or both"},
 	}
@@ -91,22 +98,25 @@ func manifest(c *subcommand.Invocation) error {
 	}
 
 	// Nothing is printed until every workload has passed its checks.
-	var output []*yaml.Node
 	for _, w := range workloads {
 		if err := w.prepare(c, config, loginFile); err != nil {
 			return exit.UsageError(err)
 		}
-		output = append(output, w.addSidecar(c.Bool("liveness-probe")))
+	}
+	if c.String("component") != "" {
+		return writeComponent(c, file, workloads)
+	}
+	return printYAML(c, file, workloads)
+}
+
+// printYAML prints the workloads' patches or, with --full, the whole input.
+func printYAML(c *subcommand.Invocation, file *manifestFile, workloads []*workload) error {
+	var output []*yaml.Node
+	for _, w := range workloads {
+		output = append(output, w.addSidecar())
 	}
 
-	var notes []string
-	for _, w := range workloads {
-		heading := ""
-		if len(workloads) > 1 {
-			heading = w.Kind + " " + w.Name + "\n"
-		}
-		notes = append(notes, heading+w.render("instructions")+w.notes)
-	}
+	notes := instructions(workloads)
 	if c.Bool("full") {
 		file.dropServerFields()
 		output = file.documents
@@ -114,7 +124,9 @@ func manifest(c *subcommand.Invocation) error {
 		notes = append(notes, "'kubectl patch' takes one patch at a time: "+
 			"use --name to print one patch, or --full to print the whole file.\n")
 	}
-	fmt.Fprint(c.Stderr, file.notes, strings.Join(notes, "\n"))
+	if err := printNotes(c, file, workloads, notes); err != nil {
+		return err
+	}
 	return file.write(c.Stdout, output)
 }
 
@@ -159,13 +171,19 @@ func chooseWorkloads(c *subcommand.Invocation, file *manifestFile, config *setti
 	if err != nil {
 		return nil, err
 	}
-	if len(config.Upstream.Seeds) == 0 {
-		return nil, config.Validate(true)
+	upstreamFrom, err := parseUpstreamVariables(c.String("upstream-from"))
+	if err != nil {
+		return nil, err
+	}
+	if len(config.Upstream.Seeds) == 0 && upstreamFrom == nil {
+		return nil, errors.New("--upstream is missing: pass the brokers, as in --upstream kafka:9092, " +
+			"or the application's variable for them, as in --upstream-from KAFKA_BROKERS")
 	}
 	for _, w := range all {
 		w.command = readCommandLine(c)
 		w.rewires = c.Bool("rewire")
 		w.Upstream = config.Upstream.Seeds
+		w.upstreamFrom = upstreamFrom
 		w.choosePorts(config)
 		w.readApplication()
 	}
@@ -194,7 +212,7 @@ func chooseWorkloads(c *subcommand.Invocation, file *manifestFile, config *setti
 	return selected, nil
 }
 
-// prepare chooses the sidecar's settings, and returns an error if the result is known not to work.
+// prepare chooses the sidecar's settings and notes their effects. It fails if the result is known not to work.
 func (w *workload) prepare(c *subcommand.Invocation, config *settings.Config, loginFile string) error {
 	if err := w.readFlags(c, config); err != nil {
 		return err
@@ -203,6 +221,10 @@ func (w *workload) prepare(c *subcommand.Invocation, config *settings.Config, lo
 		if err := w.readLogin(loginFile); err != nil {
 			return fmt.Errorf("--upstream-config %s: %w", loginFile, err)
 		}
+		w.noteBorrowed()
+	}
+	if err := w.borrowUpstream(); err != nil {
+		return err
 	}
 	if err := w.configure(config); err != nil {
 		return err
@@ -216,21 +238,24 @@ func (w *workload) prepare(c *subcommand.Invocation, config *settings.Config, lo
 			return err
 		}
 	}
-	return w.keepKEDAOnKafka()
-}
+	if err := w.checkPodResources(); err != nil {
+		return err
+	}
+	if err := w.keepKEDAOnKafka(); err != nil {
+		return err
+	}
 
-// addSidecar returns the workload's patch. With --full, it also makes those changes in the input.
-func (w *workload) addSidecar(withProbe bool) *yaml.Node {
-	w.noteBorrowed()
 	w.noteWiring()
 	w.noteSecurity()
 	w.noteNeighbours()
+	return nil
+}
 
+// addSidecar returns the workload's patch. With --full, it also makes those changes in the input.
+func (w *workload) addSidecar() *yaml.Node {
 	patch := w.patch()
-	spec := nodeAt(patch, w.podPath("spec")...)
-	w.Login.addTo(items(spec, "initContainers")[0])
-	early := w.earlyContainers()
 	if w.Full {
+		early := w.earlyContainers()
 		merge(root(w.object), clone(patch))
 		moveSidecar(w.spec(), len(early))
 	}
@@ -238,15 +263,12 @@ func (w *workload) addSidecar(withProbe bool) *yaml.Node {
 		w.input.add(items(w.parse("objects")), w.object)
 	}
 
-	// A patch orders the containers that it names.
-	for i, container := range early {
-		list := listAt(spec, "initContainers")
-		list.Content = slices.Insert(list.Content, i, mapping("name", textNode(text(container, "name"))))
-	}
+	w.putEarlyContainersFirst(patch)
+	spec := nodeAt(patch, w.podPath("spec")...)
 	if w.rewires {
 		w.rewire(spec)
 	}
-	if withProbe {
+	if w.addsProbe {
 		w.note("%s", w.addProbes(w.consumers()))
 	}
 	w.patchProbes(spec)

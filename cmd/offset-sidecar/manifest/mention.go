@@ -99,6 +99,10 @@ var switchedOff = map[string]string{"true": "false", "yes": "no", "on": "off", "
 func (w *workload) findMentions(container *yaml.Node) (all []*mention) {
 	settings := w.settingsOf(container)
 	for _, s := range settings {
+		if w.upstreamFrom.include(s) {
+			all = append(all, w.upstreamFrom.mention(s, settings))
+			continue
+		}
 		if protectedName.matches(s.name) {
 			continue
 		}
@@ -254,7 +258,8 @@ func pairHostsWithPorts(all []*mention) {
 
 		own := closestTo(host, ports)
 		isPortKnown := len(own) > 0 && !strings.Contains(own[0].text(), "$")
-		if host.addresses != nil && isPortKnown {
+		lacksPort := host.addresses != nil && strings.HasSuffix(host.addresses[0], ":")
+		if lacksPort && isPortKnown {
 			host.addresses[0] += strings.TrimSpace(own[0].text())
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -56,9 +55,19 @@ func (w *workload) keepKEDAOnKafka() error {
 
 		for _, trigger := range items(scaler, "spec", "triggers") {
 			metadata := nodeAt(trigger, "metadata")
-			brokers := w.brokersBehind(container, text(metadata, fromEnv))
+			address := w.upstreamAddressIn(container, text(metadata, fromEnv))
+			if address == nil {
+				continue
+			}
+
+			brokers := w.brokersBehind(address)
+			isReference := address.setting.from.name != "" || strings.Contains(address.text(), "$")
+			variesByEnvironment := w.Component || (w.upstreamFrom != nil && (isReference || w.followedVariable()))
 			switch {
-			case brokers == "":
+			case variesByEnvironment:
+				return fmt.Errorf("KEDA would read the sidecar's loopback address through %s in the ScaledObject %s. "+
+					"Define the variable KEDA_UPSTREAM like %s, and name that there: --rewire leaves it alone",
+					fromEnv, name, text(metadata, fromEnv))
 			case !w.rewires:
 				w.warn("KEDA cannot reach the sidecar. In the ScaledObject %s, replace %s with "+
 					"bootstrapServers: %s.", name, fromEnv, brokers)
@@ -78,18 +87,20 @@ func (w *workload) keepKEDAOnKafka() error {
 	return nil
 }
 
-// brokersBehind returns the addresses that another pod can use in place of a container's variable, or "" if rewiring
-// does not point that variable at the sidecar.
-func (w *workload) brokersBehind(container *yaml.Node, name string) string {
+// upstreamAddressIn returns the address in a container's variable if rewiring points it at the sidecar, or else nil.
+func (w *workload) upstreamAddressIn(container *yaml.Node, name string) *mention {
 	found := filter(w.mentions, func(m *mention) bool {
 		isVariable := m.setting.container == container && slices.Contains(m.setting.variableNames(), name)
 		return isVariable && m.isAddress() && m.reachesUpstream()
 	})
 	if name == "" || len(found) == 0 {
-		return ""
+		return nil
 	}
+	return found[0]
+}
 
-	m := found[0]
+// brokersBehind returns the addresses that another pod can use in place of the application's.
+func (w *workload) brokersBehind(m *mention) string {
 	isLiteral := m.addresses != nil && !m.setting.isSecret() && !strings.Contains(m.text(), "$")
 	if m.cluster == upstreamCluster && isLiteral {
 		return m.text()
@@ -112,11 +123,17 @@ func (w *workload) noteNeighbours() {
 	w.noteDapr()
 	w.noteCPUScalers()
 
+	if w.Peers && w.Policy && !w.Denied["ingress"] {
+		w.note("The NetworkPolicy opens all ports but the sidecars' peer ports. " +
+			"If other policies restrict these pods, use --default-deny ingress.")
+		w.warn("it uses endPort. A network plugin that ignores endPort closes the application's own ports instead.")
+	}
 	if text(w.spec(), "hostNetwork") == "true" {
 		w.warn("with hostNetwork, only one sidecar fits on a node, anything on that node can use it, " +
 			"and it needs dnsPolicy: ClusterFirstWithHostNet to find its peers.")
 	}
-	if w.isGuaranteed() && !requestsEqualLimits(w.Requests, w.Limits) {
+	hasPodResources := nodeAt(w.spec(), "resources") != nil // they alone decide the class
+	if !hasPodResources && w.isGuaranteed() && !requestsEqualLimits(w.Requests, w.Limits) {
 		w.warn("the sidecar makes this Guaranteed pod Burstable. To prevent that, pass " +
 			"--requests cpu=500m,memory=256Mi --limits cpu=500m,memory=256Mi.")
 	}
@@ -154,8 +171,12 @@ func (w *workload) noteNetworkPolicies() {
 	if len(directions) > 1 {
 		traffic = "both"
 	}
-	w.warn("the NetworkPolicy %s may keep the sidecars from reaching each other. "+
-		"Pass --full --default-deny %s.", strings.Join(names, " or "), traffic)
+	flags := "--default-deny " + traffic
+	if !w.Component {
+		flags = "--full " + flags
+	}
+	w.warn("the NetworkPolicy %s may keep the sidecars from reaching each other. Pass %s.",
+		strings.Join(names, " or "), flags)
 }
 
 // mayBeSelectedBy reports whether the pods have a selector's matchLabels. It does not evaluate matchExpressions.
@@ -203,41 +224,4 @@ func (w *workload) noteCPUScalers() {
 				"Use a ContainerResource metric.", text(scaler, "metadata", "name"))
 		}
 	}
-}
-
-// isGuaranteed reports whether the application's containers put the pod in the QoS class Guaranteed.
-func (w *workload) isGuaranteed() bool {
-	for _, container := range w.containers() {
-		var fields struct {
-			Resources struct{ Requests, Limits map[string]string }
-		}
-		err := container.Decode(&fields)
-		if err != nil || !requestsEqualLimits(fields.Resources.Requests, fields.Resources.Limits) {
-			return false
-		}
-	}
-	return true
-}
-
-// requestsEqualLimits reports whether CPU and memory have limits, and requests that equal them or default to them.
-func requestsEqualLimits(requests, limits map[string]string) bool {
-	for _, resource := range []string{"cpu", "memory"} {
-		limit := limits[resource]
-		request := cmp.Or(requests[resource], limit)
-		if limit == "" || thousandths(request) != thousandths(limit) {
-			return false
-		}
-	}
-	return true
-}
-
-// thousandths converts a Kubernetes quantity to thousandths of its unit.
-func thousandths(quantity string) int64 {
-	factors := map[string]float64{
-		"m": 1e-3, "": 1, "k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12,
-		"Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40,
-	}
-	suffix := strings.TrimLeft(quantity, "0123456789.")
-	number, _ := strconv.ParseFloat(strings.TrimSuffix(quantity, suffix), 64)
-	return int64(number*factors[suffix]*1000 + 0.5)
 }

@@ -124,8 +124,7 @@ func (w *workload) rewire(spec *yaml.Node) {
 				continue
 			}
 
-			entry := new(yaml.Node)
-			_ = entry.Encode(w.rewireContainer(container, own)) // cannot fail for strings
+			entry := toNode(w.rewireContainer(container, own))
 			entries := listAt(spec, list)
 			entries.Content = append(entries.Content, entry)
 		}
@@ -134,13 +133,8 @@ func (w *workload) rewire(spec *yaml.Node) {
 
 // rewireContainer makes the changes in a container, and returns them as a patch.
 func (w *workload) rewireContainer(container *yaml.Node, changes []*mention) containerPatch {
-	var changed []*setting
-	for _, m := range changes {
-		changed = append(changed, m.setting)
-	}
-
 	patch := containerPatch{Name: text(container, "name")}
-	for _, s := range slices.Compact(changed) {
+	for _, s := range settingsWith(changes) {
 		value := replaceMentions(s, changes, w.replacement)
 		if s.kind == argument {
 			setText(s.node, value)
@@ -161,6 +155,14 @@ func (w *workload) rewireContainer(container *yaml.Node, changes []*mention) con
 		}
 	}
 	return patch
+}
+
+// settingsWith returns each setting that has one of the mentions.
+func settingsWith(mentions []*mention) (all []*setting) {
+	for _, m := range mentions {
+		all = append(all, m.setting)
+	}
+	return slices.Compact(all)
 }
 
 // setVariable sets a container's variable to a literal value, replacing any valueFrom.
@@ -201,23 +203,64 @@ func (w *workload) noteWiring() {
 	case changes.Len() > 0 && w.rewires:
 		w.note("Changed the application to connect to the sidecar at %s:\n%s", w.ClientAddr, &changes)
 	case changes.Len() > 0:
-		w.note("The application still connects directly to Kafka. Use --rewire to make these changes:\n%s", &changes)
+		w.ask("The application still connects directly to Kafka. Use --rewire to make these changes:\n%s", &changes)
 	case slices.ContainsFunc(w.mentions, func(m *mention) bool { return m.cluster == viaSidecar }):
 		w.note("The application already connects to the sidecar.")
 	case len(inFiles) == 0:
-		w.note("No broker address found in the workload. Configure the application to connect to %s.", w.ClientAddr)
+		w.ask("No broker address found in the workload. Configure the application to connect to %s.", w.ClientAddr)
 	}
 
 	if len(inFiles) > 0 {
-		w.note("If the application reads these addresses, change them to %s manually:\n%s",
+		w.ask("If the application reads these addresses, change them to %s manually:\n%s",
 			w.ClientAddr, listMentions(inFiles))
 	}
 	if len(others) > 0 {
 		w.note("These addresses do not match --upstream, and are left alone. "+
 			"If one is the same cluster, add it to --upstream:\n%s", listMentions(others))
 	}
+	w.noteGuesses()
+	w.noteFixedValues()
 	w.noteUncertainChanges()
 	w.noteSideEffects()
+}
+
+// noteGuesses warns if the changed variables are only the most common names.
+func (w *workload) noteGuesses() {
+	var sources []source
+	for _, guess := range filter(w.changes(), (*mention).isGuess) {
+		for _, s := range w.variables(guess.setting.container) {
+			if s.kind == hiddenVariables && !slices.Contains(sources, s.from) {
+				sources = append(sources, s.from)
+			}
+		}
+	}
+	if len(sources) == 0 {
+		return
+	}
+
+	var names, configMaps []string
+	for _, from := range sources {
+		names = append(names, from.String())
+
+		// A Secret in the input would end up in the output.
+		if from.kind == "ConfigMap" && w.findSource(from) == nil {
+			configMaps = append(configMaps, from.name)
+		}
+	}
+	w.warn("the names %s are guesses, because the input does not show what is in %s. If the application reads "+
+		"another variable, it bypasses the sidecar. Name that variable with --upstream-from.",
+		strings.Join(settings.BootstrapEnvVars, ", "), strings.Join(names, " or "))
+	if len(configMaps) == 0 {
+		return
+	}
+
+	get := "kubectl get configmap " + strings.Join(configMaps, " ")
+	if w.Namespace != "" {
+		get += " -n " + w.Namespace
+	}
+	file := w.Name + "-live-config.yaml"
+	w.note("Or add the ConfigMap to the input, from your own file or from the cluster:\n  %s -o yaml > %s\n  %s",
+		get, file, w.command.withFile(file))
 }
 
 // noteUncertainChanges warns about the changes that rest on something that the input does not show.
@@ -231,7 +274,9 @@ func (w *workload) noteUncertainChanges() {
 	}
 
 	addresses := filter(w.changes(), (*mention).isAddress)
-	hidden := filter(addresses, func(m *mention) bool { return m.setting.hidden && !m.isGuess() })
+	hidden := filter(addresses, func(m *mention) bool {
+		return m.setting.hidden && !m.isGuess() && !w.upstreamFrom.include(m.setting)
+	})
 	if len(hidden) > 0 && len(addresses) > 1 {
 		w.warn("these values cannot be read. If one is another cluster, add its ConfigMap or Secret "+
 			"to the input:\n%s", listMentions(hidden))

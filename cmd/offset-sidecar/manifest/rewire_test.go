@@ -161,3 +161,19 @@ func TestIPv6OnlyPodsUseLocalhost(t *testing.T) {
 		expect(t, result.pod("web", "spec", "initContainers", 0, "args", 2), "--advertise-clients=localhost")
 	}
 }
+
+func TestGuessedVariablesAreCalledGuesses(t *testing.T) {
+	rewire(t, withEnvFrom, "kafka:9092").succeeds("are guesses",
+		"kubectl get configmap c -n shop -o yaml > web-live-config.yaml\n", "in.yaml web-live-config.yaml --full")
+	rewire(t, deployment("web", "envFrom: [secretRef: {name: s}]"), "kafka:9092").
+		succeeds("are guesses", "the Secret s").neverSays("kubectl get")
+	rewire(t, withEnvFrom+brokersInMap, "kafka:9092").succeeds().neverSays("guess")
+}
+
+func TestFailOnWarningPrintsNoResult(t *testing.T) {
+	const flag = "--fail-on-warning"
+	rewire(t, client, "kafka:9092", flag).succeeds()
+	rewire(t, withEnvFrom, "kafka:9092", flag).refuses("are guesses")
+	rewire(t, bare, "kafka:9092", flag).refuses("No broker address found")
+	rewire(t, client, "kafka:9092", flag, "--network-policy").refuses("endPort")
+}

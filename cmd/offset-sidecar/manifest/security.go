@@ -47,7 +47,7 @@ func (w *workload) losesLogin() bool {
 	args := scalarsAt(w.earlierSidecar(), "args")
 	hadLogin := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--upstream-config") })
 	hasSameBrokers := slices.Contains(args, "--upstream="+strings.Join(w.Upstream, ","))
-	return hadLogin && hasSameBrokers && w.Login.File == ""
+	return hadLogin && (hasSameBrokers || w.followedVariable()) && w.Login.File == ""
 }
 
 // replicas returns the number of pods that the workload starts together, as far as it says so.
@@ -106,7 +106,32 @@ func (w *workload) reasonForLogin() string {
 	if service, found := w.upstreamIs(tlsAddress); found {
 		return "--upstream is " + service + ", which needs TLS"
 	}
+	if w.hasCredentials() && (w.Elects || w.requiresImport) {
+		return fmt.Sprintf("%s has a Kafka user name and a password", w)
+	}
 	return ""
+}
+
+// hasCredentials reports whether the application has a user name and a password for Kafka, and nothing shows that it
+// leaves them unused.
+func (w *workload) hasCredentials() bool {
+	statesProtocol := slices.ContainsFunc(w.upstreamProtocols(), func(m *mention) bool { return !m.setting.hidden })
+	if statesProtocol || w.earlierSidecar() != nil {
+		return false
+	}
+
+	has := map[string]bool{}
+	for _, s := range w.variables(w.lenders()[0]) {
+		if loginSwitchedOff.matches(s.name + "=" + s.value) {
+			return false
+		}
+		isOptional := text(s.node, "valueFrom", "secretKeyRef", "optional") == "true"
+		isSet := s.value != "" || (s.hidden && !isOptional)
+		if property, _ := loginName.find(s.name); isSet && !w.isForOtherCluster(s) {
+			has[property] = true
+		}
+	}
+	return has["sasl.username"] && has["sasl.password"]
 }
 
 // missingLoginError returns the commands that write a properties file for the sidecar and use it.
@@ -126,7 +151,10 @@ func (w *workload) missingLoginError(reason string, command commandLine) error {
 
 	step := "Write the application's settings to a file"
 	if strings.Contains(write.String(), placeholder) {
-		step += ", replacing each " + placeholder
+		step += ", replacing each " + placeholder + " with a value or with ${env:VARIABLE}"
+	}
+	if !w.showsTLS() && !slices.ContainsFunc(w.upstreamProtocols(), (*mention).usesSASL) {
+		step += ". The protocol is a guess: it is SASL_SSL with TLS, and SASL_PLAINTEXT without"
 	}
 	return fmt.Errorf("%s, so the sidecar needs --upstream-config FILE.\n%s:\n%s\nThen run:\n  %s\n"+
 		"Check that the file has the login and any private CA (see docs/guides/logins.md#on-kubernetes). "+
@@ -149,7 +177,8 @@ func (w *workload) suggestProperties() []string {
 	usesSASL := hasLogin || slices.ContainsFunc(protocols, (*mention).usesSASL)
 
 	protocol := "PLAINTEXT"
-	if w.showsTLS() {
+	hasTrustStore := cmp.Or(properties["ssl.truststore.location"], properties["ssl.truststore.certificates"]) != ""
+	if w.showsTLS() || (len(protocols) == 0 && hasTrustStore) {
 		protocol = "SSL"
 	}
 	if usesSASL {
@@ -163,15 +192,30 @@ func (w *workload) suggestProperties() []string {
 		}
 	}
 
+	for _, store := range []string{"ssl.keystore", "ssl.truststore"} {
+		if properties[store+".password"] == "" && w.mayHavePassword(properties[store+".location"]) {
+			properties[store+".password"] = placeholder
+		}
+	}
+
 	lines := []string{"security.protocol=" + protocol}
 	for _, property := range slices.Sorted(maps.Keys(properties)) {
 		lines = append(lines, property+"="+properties[property])
 	}
-	if strings.Contains(strings.Join(lines, ""), "${env:") {
+	if content := strings.Join(lines, ""); strings.Contains(content, "${env:") || strings.Contains(content, placeholder) {
 		lines = append(lines, "config.providers=env",
 			"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider")
 	}
 	return lines
+}
+
+// mayHavePassword reports whether the store at a suggested location may be in PKCS12 or JKS format, and not in PEM.
+func (w *workload) mayHavePassword(location string) bool {
+	if name, isVariable := strings.CutPrefix(location, "${env:"); isVariable {
+		name = strings.TrimSuffix(name, "}")
+		location = name + "=" + w.valueInPod(name)
+	}
+	return storeFile.matches(location) && !pemFile.matches(location)
 }
 
 // dotNetMechanisms translates the values of .NET's SaslMechanism that differ from Kafka's by more than their case.
@@ -249,7 +293,7 @@ func (w *workload) noteSecurity() {
 func (w *workload) findSecurityHint() string {
 	for _, seed := range w.Upstream {
 		if likelyTLSAddress.matches(seed) {
-			return "the port of " + seed
+			return "the port of " + cmp.Or(w.upstreamFrom.String(), seed)
 		}
 	}
 	for _, container := range w.containers() {

@@ -199,3 +199,35 @@ func TestRelativePathIsNeverTakenFromAVolume(t *testing.T) {
 	input := deployment("web", "volumeMounts: [{name: v, mountPath: "+dir+"}]")
 	rewire(t, input, "kafka:9092", "--upstream-config", login).succeeds("--from-file=" + dir).neverSays("shares")
 }
+
+func TestUserNameWithPasswordNeedsALogin(t *testing.T) {
+	with := func(more ...string) string {
+		return deployment("web", env(append([]string{"KAFKA_URL=kafka:9092", "KAFKA_USER=shop"}, more...)...))
+	}
+	rewire(t, with("KAFKA_PASSWORD"), "kafka:9092").
+		refuses("sasl.password=${env:KAFKA_PASSWORD}", "sasl.mechanism=FILL_IN", "The protocol is a guess")
+	rewire(t, with("KAFKA_PASSWORD"), "kafka:9092", loginFlag(t, "security.protocol=PLAINTEXT")).succeeds()
+
+	for _, unused := range []string{
+		with("DB_PASSWORD"),
+		with("KAFKA_PASSWORD="),
+		with("KAFKA_PASSWORD", "KAFKA_SECURITY_PROTOCOL=PLAINTEXT"),
+		with("KAFKA_PASSWORD", "KAFKA_SASL_ENABLED=false"),
+		with("OUT_KAFKA_URL=other:9092", "OUT_KAFKA_PASSWORD"),
+	} {
+		rewire(t, unused, "kafka:9092").succeeds()
+	}
+}
+
+func TestSuggestedLoginAsksForMissingStorePasswords(t *testing.T) {
+	suggest := func(variables ...string) outcome {
+		input := deployment("web", env(append(variables, "KAFKA_URL=SSL://kafka:9092")...))
+		return rewire(t, input, "kafka:9092").refuses()
+	}
+	suggest("TRUSTSTORE_PATH=/ca.jks", "KEYSTORE_PATH=file:/user.p12").
+		says("ssl.truststore.password=FILL_IN", "ssl.keystore.password=FILL_IN")
+	suggest("KEYSTORE_PATH").says("ssl.keystore.password=FILL_IN").neverSays("truststore")
+	suggest("TRUSTSTORE_PATH=/ca.jks", "TRUSTSTORE_PASSWORD").neverSays("FILL_IN")
+	suggest("TRUSTSTORE_PATH=/ca.crt").neverSays("FILL_IN")
+	suggest("KAFKA_CA_FILE=/tls/ca").neverSays("FILL_IN")
+}

@@ -173,6 +173,9 @@ func (w *workload) isBystander() bool {
 	if w.earlierSidecar() != nil {
 		return false
 	}
+	if w.upstreamFrom != nil && w.upstreamContainer(false) == nil {
+		return true
+	}
 
 	// A database may share a ConfigMap, and with it the brokers' address, with the application.
 	isKnown := func(container *yaml.Node) bool { return bystanderImage.matches(imageName(container)) }

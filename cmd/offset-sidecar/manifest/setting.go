@@ -29,6 +29,7 @@ type setting struct {
 	name      string     // of the variable, the preceding flag, or the file
 	value     string
 	hidden    bool // whether the input does not show the value
+	assumed   bool // whether only --upstream-from says that the variable exists
 	from      source
 }
 
@@ -42,6 +43,19 @@ var sourceKinds = []struct{ kind, keyRef, envFrom, volume, volumeName string }{
 }
 
 func (s source) String() string { return "the " + s.kind + " " + s.name }
+
+// envEntry returns the entry for env that sets a variable from one of the source's keys.
+func (s source) envEntry(name, key string) *yaml.Node {
+	ref := mapping("name", textNode(s.name))
+	merge(ref, mapping("key", textNode(key)))
+	entry := mapping("name", textNode(name))
+	for _, kind := range sourceKinds {
+		if kind.kind == s.kind {
+			merge(entry, mapping("valueFrom", mapping(kind.keyRef, ref)))
+		}
+	}
+	return entry
+}
 
 func (s *setting) isSecret() bool { return s.from.kind == "Secret" }
 
@@ -80,6 +94,7 @@ func (w *workload) variables(container *yaml.Node) (all []*setting) {
 	for _, entry := range items(container, "env") {
 		definitions = append(definitions, w.readEnv(entry))
 	}
+	definitions = slices.Concat(w.assumeVariables(definitions), definitions)
 
 	for i, s := range definitions {
 		s.container = container
@@ -120,11 +135,7 @@ func (w *workload) readEnvFrom(entry *yaml.Node) (all []*setting) {
 		}
 
 		for _, key := range slices.Sorted(maps.Keys(data)) {
-			ref := mapping("name", textNode(from.name))
-			merge(ref, mapping("key", textNode(key)))
-			equivalent := mapping("name", textNode(text(entry, "prefix")+key))
-			merge(equivalent, mapping("valueFrom", mapping(kind.keyRef, ref)))
-			all = append(all, w.readEnv(equivalent))
+			all = append(all, w.readEnv(from.envEntry(text(entry, "prefix")+key, key)))
 		}
 	}
 	return all
@@ -172,6 +183,13 @@ func findVariable(all []*setting, name string) *setting {
 		}
 	}
 	return nil
+}
+
+// hiddenSourcesOf returns the unreadable entries of envFrom that could define a variable.
+func hiddenSourcesOf(name string, all []*setting) []*setting {
+	return filter(all, func(s *setting) bool {
+		return s.kind == hiddenVariables && strings.HasPrefix(name, text(s.node, "prefix"))
+	})
 }
 
 // variableReference matches Kubernetes' $(NAME) and a shell's ${NAME}.

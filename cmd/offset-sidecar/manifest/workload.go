@@ -22,7 +22,7 @@ const clusterLabel = "offset-sidecar/cluster"
 // workload is an object that gets a sidecar, with the values for sidecar.tmpl.
 type workload struct {
 	APIVersion, Kind, Name, Namespace, Image, ClientAddr string
-	Full, Spread, Budget, Policy                         bool
+	Full, Component, Spread, Budget, Policy              bool
 	Args, Upstream, UpstreamPorts                        []string
 	Env, Requests, Limits, Selector                      map[string]string
 
@@ -38,20 +38,23 @@ type workload struct {
 	Ports      map[string]int  // the sidecar's ports, by flag name
 	Denied     map[string]bool // whether other policies deny "ingress" and "egress"
 
+	Renamable    []renamable
 	Login        login
 	InternalName string // prefix of the sidecars' own group and topic in Kafka
 	HoldsLease   bool   // whether the sidecars use that group
 	Elects       bool   // whether they use that topic
 
 	rewires           bool // --rewire
+	addsProbe         bool // --liveness-probe
 	checksACLs        bool // --client-acls upstream
 	requiresImport    bool // whether groups fail if the sidecar cannot read their offsets in Kafka
 	hasPrivateOffsets bool // whether some group's commits are not copied to Kafka
 
-	command  commandLine
-	input    *manifestFile
-	object   *yaml.Node
-	mentions []*mention
+	upstreamFrom upstreamVariables // if set, Upstream is only for checks, and may be empty
+	command      commandLine
+	input        *manifestFile
+	object       *yaml.Node
+	mentions     []*mention
 	report
 }
 
@@ -75,6 +78,8 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 	w.Shared, w.Peers = cmp.Or(c.String("share-sidecars"), w.Name), c.IsSet("share-sidecars")
 	w.Image = c.String("image")
 	w.Full = c.Bool("full")
+	w.Component = c.String("component") != ""
+	w.addsProbe = c.Bool("liveness-probe")
 	w.Policy = c.Bool("network-policy") || deny != ""
 	w.Spread = c.Bool("spread") && nodeAt(w.spec(), "topologySpreadConstraints") == nil
 	hasScale := w.Kind == "Deployment" || w.Kind == "StatefulSet" || w.Kind == "Rollout"
@@ -87,7 +92,7 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 	w.StoresData = config.Peers.Role != replicate.RoleClient
 	w.checksACLs = config.Proxy.CheckACLs
 	w.hasPrivateOffsets = config.Mirror.Modes.AnyPrivate()
-	for _, seed := range config.Upstream.Seeds {
+	for _, seed := range w.Upstream {
 		w.UpstreamPorts = append(w.UpstreamPorts, settings.PortOf(seed))
 	}
 	w.Requests, w.Limits = map[string]string{"cpu": "50m", "memory": "64Mi"}, map[string]string{"memory": "256Mi"}
@@ -109,11 +114,14 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 		return fmt.Errorf("the workload's name %q or --share-sidecars %q is not a Kubernetes name", w.Name, w.Shared)
 	case deny != "" && !w.Denied["ingress"] && !w.Denied["egress"]:
 		return fmt.Errorf("--default-deny %s: expected ingress, egress or both", deny)
-	case !w.Full && (w.Policy || c.Bool("disruption-budget")):
+	case !w.AddsObjects() && (w.Policy || c.Bool("disruption-budget")):
 		return fmt.Errorf("a patch cannot hold a NetworkPolicy or a PodDisruptionBudget: add --full")
 	}
-	return nil
+	return w.checkComponent()
 }
+
+// AddsObjects reports whether the output can hold more than the workload.
+func (w *workload) AddsObjects() bool { return w.Full || w.Component }
 
 // configure sets the sidecar's arguments from the user's settings and the needs of this kind of workload.
 func (w *workload) configure(config *settings.Config) error {
@@ -170,6 +178,21 @@ func (w *workload) configure(config *settings.Config) error {
 			}
 		}
 	}
+	if err := w.loadAsInPod(values); err != nil {
+		return err
+	}
+
+	// Kubernetes expands these values when it starts the sidecar.
+	values["upstream"] = w.upstreamArgument()
+	if w.Component {
+		w.useFinalNames(values, config.IsSet("cluster"))
+	}
+	w.setArguments(values)
+	return nil
+}
+
+// setArguments sets the sidecar's command line from the values of its settings.
+func (w *workload) setArguments(values map[string]string) {
 	w.Args = []string{"run"}
 	for i := range settings.All {
 		if value, ok := values[settings.All[i].Name]; ok && settings.All[i].IsBool && value == "true" {
@@ -178,7 +201,6 @@ func (w *workload) configure(config *settings.Config) error {
 			w.Args = append(w.Args, "--"+settings.All[i].Name+"="+value)
 		}
 	}
-	return w.loadAsInPod(values)
 }
 
 // jobField returns a field of a Job's spec, or of the Job template in a CronJob.
@@ -201,10 +223,10 @@ func (w *workload) podsOverlap() bool {
 }
 
 // selector returns labels that select the workload's pods. It prefers the workload's own, because pods from before a
-// rollout may lack clusterLabel.
+// rollout may lack clusterLabel. A component cannot use them, because they may differ by overlay.
 func (w *workload) selector() (labels map[string]string) {
 	for _, path := range [][]string{{"spec", "selector", "matchLabels"}, w.podPath("metadata", "labels")} {
-		if node := nodeAt(w.object, path...); node != nil && w.parallel() {
+		if node := nodeAt(w.object, path...); node != nil && w.parallel() && !w.Component {
 			_ = node.Decode(&labels) // kubectl will report invalid labels
 		}
 		if delete(labels, clusterLabel); len(labels) > 0 {
@@ -236,6 +258,7 @@ func (w *workload) OtherPorts() [][2]int {
 func (w *workload) loadAsInPod(values map[string]string) error {
 	inPod := maps.Clone(values)
 	inPod["gossip"], inPod["peer"] = "192.0.2.1:7946", "192.0.2.1:7947" // any non-loopback address
+	inPod["upstream"] = cmp.Or(values["upstream"], "placeholder:9092")
 	inPod["join-token"] = "placeholder"
 	if values["upstream-config"] != "" {
 		delete(inPod, "upstream-config") // the path exists only in the pod; the local file has been validated
@@ -255,11 +278,18 @@ func (w *workload) loadAsInPod(values map[string]string) error {
 
 // patch returns the strategic merge patch that adds the sidecar.
 func (w *workload) patch() *yaml.Node {
-	path := w.podPath()
-	body := mapping("template", w.parse("pod"))
+	pod := w.parse("pod")
+	w.Login.addTo(items(pod, "spec", "initContainers")[0])
+	body := mapping("template", pod)
 	if !w.Peers { // a replacement must not start while its predecessor is still reading
 		body.Content = append(body.Content, textNode("podReplacementPolicy"), textNode("Failed"))
 	}
+	return w.wrapPatch(body)
+}
+
+// wrapPatch returns a patch for the workload, given one for the mapping that holds its pod template.
+func (w *workload) wrapPatch(body *yaml.Node) *yaml.Node {
+	path := w.podPath()
 	for _, key := range slices.Backward(path[:len(path)-1]) {
 		body = mapping(key, body)
 	}

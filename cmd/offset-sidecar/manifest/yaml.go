@@ -1,7 +1,7 @@
 package manifest
 
 import (
-	_ "embed"
+	"embed"
 	"iter"
 	"slices"
 	"strings"
@@ -11,15 +11,18 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-//go:embed sidecar.tmpl
-var templateText string
+//go:embed *.tmpl
+var templateFiles embed.FS
 
-// render executes a template of sidecar.tmpl. The templates are valid for any workload, so it panics on an error.
-func (w *workload) render(name string) string {
+// render executes a template with the workload.
+func (w *workload) render(name string) string { return render(name, w) }
+
+// render executes a template. The templates are valid for any workload, so it panics on an error.
+func render(name string, data any) string {
 	var out strings.Builder
 	functions := template.FuncMap{"yaml": inlineYAML, "lower": strings.ToLower, "shell": phrase.ShellQuote}
-	templates := template.Must(template.New("").Funcs(functions).Parse(templateText))
-	if err := templates.ExecuteTemplate(&out, name, w); err != nil {
+	templates := template.Must(template.New("").Funcs(functions).ParseFS(templateFiles, "sidecar.tmpl", "component.tmpl"))
+	if err := templates.ExecuteTemplate(&out, name, data); err != nil {
 		panic(err)
 	}
 	return out.String()
@@ -36,14 +39,20 @@ func (w *workload) parse(name string) *yaml.Node {
 
 // inlineYAML returns a string or a map of strings as one line of YAML.
 func inlineYAML(value any) string {
-	var node yaml.Node
-	_ = node.Encode(value) // cannot fail for strings
+	node := toNode(value)
 	node.Style |= yaml.FlowStyle
 	if strings.Contains(node.Value, "\n") {
 		node.Style = yaml.DoubleQuotedStyle
 	}
-	out, _ := yaml.Marshal(&node)
+	out, _ := yaml.Marshal(node)
 	return strings.TrimSuffix(string(out), "\n")
+}
+
+// toNode encodes strings, and lists, maps and structs of them, which cannot fail.
+func toNode(value any) *yaml.Node {
+	node := new(yaml.Node)
+	_ = node.Encode(value)
+	return node
 }
 
 // root returns the content of a document, and any other node unchanged.
