@@ -194,6 +194,23 @@ func TestHelmPostRenderer(t *testing.T) {
 	a.direct = true
 	a.orderly("install without sidecars", 3, func() { a.helm("install", a.name, chart) })
 	a.direct = false
+
+	// Helm's stderr is a pipe in a CI job, or a file.
+	upgrade := fmt.Sprintf("helm -n %s upgrade %s %s --post-renderer offset-sidecar", a.namespace, a.name, chart) +
+		" --post-renderer-args=--upstream-from=KAFKA_BOOTSTRAP_SERVERS --post-renderer-args=--fail-on-warning"
+	for flag, want := range map[string]string{"--name=typo": "matches no workload", "--network-policy": "Warning: "} {
+		for _, redirection := range []string{"2>&1", `2>"$0" 7>&2 || ! cat "$0"`} {
+			command := upgrade + " --post-renderer-args=" + flag + " " + redirection
+			out, err := a.try("", "sh", "-c", command, filepath.Join(t.TempDir(), "log"))
+			if err == nil || !strings.Contains(out, want) {
+				t.Errorf("%s: want a failure with %q, got %v:\n%s", command, want, err, out)
+			}
+		}
+	}
+	if strings.Contains(a.kubectl("get", "deployments,services", "-o", "yaml"), "sidecar") {
+		t.Error("a failed upgrade has installed something")
+	}
+
 	a.orderly("upgrade with the post-renderer", 3, func() {
 		a.helm("upgrade", a.name, chart, "--post-renderer", "offset-sidecar",
 			"--post-renderer-args", "--upstream="+upstream, "--post-renderer-args", "--image="+current.image)

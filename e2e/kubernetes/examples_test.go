@@ -27,6 +27,7 @@ func (a *app) example(name string) string {
 
 func writeFile(t *testing.T, path, content string) {
 	t.Helper()
+	check(t, os.MkdirAll(filepath.Dir(path), 0o755))
 	check(t, os.WriteFile(path, []byte(content), 0o644))
 }
 

@@ -132,7 +132,7 @@ func runOnNode(m *testing.M) error {
 		return err
 	}
 	if get("/api/v1/namespaces/default/services/kafka", new(any)) != nil {
-		stop, err := startKafka()
+		stop, err := startKafka("kafka", "9092")
 		if err != nil {
 			return err
 		}
@@ -144,20 +144,20 @@ func runOnNode(m *testing.M) error {
 	return nil
 }
 
-// startKafka starts a broker on the node, behind the Service default/kafka.
-func startKafka() (stop func(), err error) {
+// startKafka starts a broker on the node, behind a Service in the namespace default.
+func startKafka(service, port string) (stop func(), err error) {
 	dir, err := lab.TempDir("kafka")
 	if err != nil {
 		return nil, err
 	}
-	addr := netip.MustParseAddrPort("10.244.0.1:9092")
+	addr := netip.MustParseAddrPort("10.244.0.1:" + port)
 	kafka, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Listen: addr, Defaults: true})
 	if err != nil {
 		return nil, err
 	}
-	_, err = lab.Run(nil, "./kube", "service", "kafka", "9092")
+	_, err = lab.Run(nil, "./kube", "service", service, port)
 	return func() {
-		_, _ = lab.Run(nil, "kubectl", "delete", "service/kafka", "endpointslice/kafka")
+		_, _ = lab.Run(nil, "kubectl", "delete", "service/"+service, "endpointslice/"+service)
 		kafka.Stop()
 	}, err
 }

@@ -3,9 +3,9 @@
 apiVersion: v1
 type: postrenderer/v1
 name: offset-sidecar
-version: 0.1.0
+version: 0.2.0
 runtime: subprocess
 runtimeConfig:
   platformCommand:
-    - command: offset-sidecar
-      args: [manifest, --full, --rewire]
+    - command: sh
+      args: ["${HELM_PLUGIN_DIR}/render"]
