@@ -38,7 +38,28 @@ func (r *Report) checkBacklog(p *problems) {
 	default:
 		outlook = "is not catching up"
 	}
-	p.add("The group has a backlog, and " + outlook + ". " + r.paceSummary(&worst))
+	add := p.add("The group has a backlog, and " + outlook + ". " + r.paceSummary(&worst))
+	r.adviseBackfill(add)
+}
+
+// A backfill is not worth its effort for fewer records, or if the group catches up sooner.
+const (
+	minBackfillRecords = 1000
+	minBackfillSeconds = 60
+)
+
+// adviseBackfill points a group that is far behind to the guide on backfills.
+func (r *Report) adviseBackfill(add adviceFunc) {
+	var unread int64
+	for i := range r.Offsets {
+		unread += totalLag(&r.Offsets[i])
+	}
+	catchUp := cmp.Or(r.Activity, &tracing.GroupActivity{}).CatchUpSeconds
+	catchesUpSoon := catchUp > 0 && catchUp < minBackfillSeconds
+	if unread >= minBackfillRecords && !catchesUpSoon {
+		add("if the records' order does not matter, the group can read new ones first while extra workers " +
+			"backfill the rest: see docs/guides/backfill.md")
+	}
 }
 
 // paceSummary returns a group's rates, and either the time to catch up or whether more consumers could help with o.

@@ -261,6 +261,13 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 				"%s already has a consumer to itself", behind[0].Topic, partitionName(behind[0]))
 		}
 	}
+
+	isLongUnread := slices.ContainsFunc(unread, func(o *group.OffsetDescription) bool {
+		return o.Behind != nil && *o.Behind >= time.Hour.Seconds()
+	})
+	if len(behind) > 0 || isLongUnread {
+		r.adviseBackfill(add)
+	}
 }
 
 func (r *Report) adviseOnUnread(o *group.OffsetDescription, add adviceFunc) {

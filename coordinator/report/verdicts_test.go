@@ -82,6 +82,16 @@ var verdictCases = map[string]struct {
 		r.withLag("moving")
 		r.Activity = &tracing.GroupActivity{Backlog: true, Rates: &tracing.Rates{Consumed: 5, Produced: 5}}
 	}, "is not catching up", "not known"},
+	"a backlog of hours": {func(r *Report) {
+		r.withLag("moving")
+		r.Offsets[0].Lag = new(int64(200_000))
+		r.Activity = &tracing.GroupActivity{Backlog: true, CatchUpSeconds: 7200}
+	}, "docs/guides/backfill.md", "healthy"},
+	"a backlog that is nearly done": {func(r *Report) {
+		r.withLag("moving")
+		r.Offsets[0].Lag = new(int64(200_000))
+		r.Activity = &tracing.GroupActivity{Backlog: true, CatchUpSeconds: 20}
+	}, "has a backlog", "backfill"},
 
 	"a stopped group's offset is before the log": {func(r *Report) {
 		r.withoutMembers()

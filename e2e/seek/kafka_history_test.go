@@ -45,6 +45,7 @@ func TestUndoReadsKafkasHistory(t *testing.T) {
 			run("lost-disk", history.testLostDisk)
 			run("transactions", func(h history) { h.testTransactions(k.Addrs()) })
 			run("sidecar-transactions", func(h history) { h.testTransactions(rig.StartSidecar(h.T, k).Addr()) })
+			run("window", history.testWindow)
 			run("recreated", history.testRecreatedTopic)
 			run("compacted", history.testCompaction)
 		})
@@ -207,6 +208,7 @@ func (h history) testCompaction() {
 		return !strings.Contains(h.try(broker, "history"), "compacted 0 10")
 	})
 	rig.SeedOffset(h.T, h.admin, idle, 70, h.name) // the last record is in the active segment, which the cleaner ignores
+	h.expect(broker, "range --processed --from "+then, "exit status 1", "compacted-0: no history covers", "--written")
 	h.expect(broker, "undo --execute --to "+then, "exit status 3", "idle 0 70 15", "compacted-0: compaction has removed")
 	rig.Check(h.T, rig.VerifyOffset(h.T, h.admin, h.name, h.name, 60))
 }

@@ -80,8 +80,8 @@ func bootstrapGroups(ctx context.Context, c *subcommand.Invocation) (*kafkaClien
 		return bootstrapByAdmin(ctx, c)
 	}
 
-	// 'groups history' reads that admin port, and an undo must act on the group that it has shown.
-	if c.Command.Name == "undo" {
+	// 'groups history' reads that admin port, and an undo or a range must act on the group that it has shown.
+	if c.Command.Name == "undo" || c.Command.Name == "range" {
 		if err := k.useAdmin(ctx, c, sidecar, sameSidecar); err != nil {
 			k.Close()
 			return nil, err

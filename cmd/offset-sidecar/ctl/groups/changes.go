@@ -75,6 +75,16 @@ func commitPositions(
 	}
 	printNewGroups(ctx, c, kafka, plan.newGroups)
 
+	// A seek that is refused skips nothing.
+	isRefused := len(plan.unblocked()) == 0 && len(*skips) > 0
+	if !isRefused {
+		saved, err := kafka.saveSkips(ctx, c, plan.unblocked())
+		if err != nil {
+			return false, err
+		}
+		defer saved.printNextStep(ctx, kafka)
+	}
+
 	if !c.Bool("execute") {
 		kafka.printPlan(ctx, c, plan)
 		return len(plan.unblocked()) > 0 || plan.alreadyCorrect > 0, nil
@@ -118,6 +128,7 @@ func (k *kafkaClient) executePlan(
 func (k *kafkaClient) printPlan(ctx context.Context, c *subcommand.Invocation, plan *changePlan) {
 	writeChanges(c.Stdout, plan.changes)
 	k.previewSkipped(ctx, c, plan.changes)
+	printSaveHint(c, plan.changes)
 
 	unblocked := len(plan.unblocked())
 	summary := phrase.Quantity(unblocked, "offset") + " to change"

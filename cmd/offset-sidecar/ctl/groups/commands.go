@@ -44,6 +44,7 @@ func inspectCommands(p *subcommand.Program) []*cli.Command {
 			"show a group's commit history, newest first",
 			groupsHistory, limitFlags(), since, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
 		peekCommand(p),
+		rangeCommand(p),
 	}
 }
 
@@ -61,7 +62,7 @@ func changeCommands(p *subcommand.Program) []*cli.Command {
 			groupsSeek, topicFlags("reset", ""), to("target: an `OFFSET`, earliest (or start), latest (or end), "+
 				"+N or -N from the current offset, "+
 				"or the first record at or after a time: "+phrase.TimeHelp),
-			addressFlags(), subcommand.ExecuteFlag, liveFlags())),
+			saveFlag, addressFlags(), subcommand.ExecuteFlag, liveFlags())),
 		p.NewCommand("pause GROUP",
 			"stop a running group from consuming all or some partitions (dry run without --execute)",
 			groupsPause(group.PauseAction), pauseFlags(), untilFlag),

@@ -24,4 +24,9 @@
 // The sidecars themselves change a group whose members run. The subcommand sends them a command (control.go) for a
 // pause (pause.go) or a live seek (live.go), which replaces steps 2 and 3. It then only watches whether the members
 // follow (follow.go, partitionseek.go), so interrupting it cancels nothing.
+//
+// # Range files
+//
+// A seek can save what it skips (save.go). 'groups range' (range.go) finds the offsets of a window, by the records'
+// timestamps (rangewritten.go) or from the histories that an undo reads (rangehistory.go, rangeprocessed.go).
 package groups

@@ -31,6 +31,8 @@ type liveSeek struct {
 	progress
 	cmd        group.Command
 	partitions []*partitionSeek
+	// widest has the changes from the lowest offsets at which the group could continue without this seek.
+	widest []change
 
 	// state is the last one received. It is outdated if lastPollFailed is set.
 	state          *group.Description
@@ -57,7 +59,16 @@ func newLiveSeek(
 		if stored, exists := committed.Lookup(target.Topic, target.Partition); exists {
 			from = max(stored.At, earlierSeeks[partition].Deferred)
 		}
-		s.partitions = append(s.partitions, newPartitionSeek(target, from, ownerOf(state, partition)))
+		seek := newPartitionSeek(target, from, ownerOf(state, partition))
+		s.partitions = append(s.partitions, seek)
+
+		// A deferred commit may be stale, and a rewind that is not written yet is replaced by this seek.
+		widest := seek.asChange(id)
+		widest.oldOffset = offsetIn(committed, target.Topic, target.Partition)
+		if earlier := earlierSeeks[partition]; earlier.Phase == group.Withheld {
+			widest.oldOffset = min(widest.oldOffset, earlier.Offset)
+		}
+		s.widest = append(s.widest, widest)
 
 		if hasSubscriber(state, target.Topic) {
 			s.subscribedAt[target.Topic] = time.Now()

@@ -83,11 +83,23 @@ func applyLive(
 	if len(seeks) == 0 {
 		return skips.err(succeeded)
 	}
+
+	// Only 'groups seek' has --save, and it changes a single group.
+	saved, err := kafka.saveSkips(ctx, c, seeks[0].widest)
+	if err != nil {
+		return err
+	}
 	if !c.Bool("execute") {
 		phrase.Fprintf(c.Stdout, "%s\n", subcommand.DryRunNotice(true))
 		return skips.partialFailure()
 	}
-	return runLiveSeeks(ctx, c, kafka, seeks, succeeded, skips)
+
+	seekErr := runLiveSeeks(ctx, c, kafka, seeks, succeeded, skips)
+	if err := saved.widen(seeks[0].changes()); err != nil {
+		return err
+	}
+	saved.printNextStep(ctx, kafka)
+	return seekErr
 }
 
 // planLiveSeeks plans and prints a seek for each group that the sidecars coordinate at present. It also returns the

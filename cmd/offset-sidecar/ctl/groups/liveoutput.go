@@ -29,6 +29,7 @@ func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 	}
 	phrase.Fprintf(out, "%s to replay and %d to skip, counted from the committed offsets.\n",
 		phrase.Quantity(int(toReplay), "record"), toSkip)
+	printSaveHint(s.invocation, changes)
 	if s.replacesUnsettledSeek() {
 		phrase.Fprintf(s.invocation.Stderr,
 			"warning: this replaces a recent seek, so FROM may not be where the consumers are\n")

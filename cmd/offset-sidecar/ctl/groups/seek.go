@@ -34,6 +34,9 @@ func groupsSeek(c *subcommand.Invocation) error {
 	if err != nil {
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
+	if err := checkSaveFlag(c, c.Args[0]); err != nil {
+		return err
+	}
 
 	if text := c.String("to"); target.kind == toOffset && phrase.IsUnixTime(text) {
 		phrase.Fprintf(c.Stderr, "treating %s as an offset; for a Unix timestamp, use @%s\n", text, text)

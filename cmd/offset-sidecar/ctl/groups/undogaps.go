@@ -22,9 +22,6 @@ const unthinnedFor = 10 * time.Minute
 func (p *undoPlan) readSidecars(mode string) {
 	p.isPrivate = hasPrivateOffsets(mode, p.local)
 
-	// A reset in Kafka cannot reach a group whose offsets are never imported.
-	mayHaveGaps := p.local.Upstream || mode != ownership.Off.String()
-
 	entries := map[group.Partition][]group.Commit{}
 	for _, c := range p.local.Commits {
 		entries[c.TopicPartition()] = append(entries[c.TopicPartition()], c)
@@ -46,11 +43,16 @@ func (p *undoPlan) readSidecars(mode string) {
 		slices.Reverse(later)
 
 		// At the very time of an entry, the offset is certain, whatever followed.
-		if mayHaveGaps && !p.isTimeOf(past.Commit) && p.hasGapAfter(past.Commit, later) {
+		if p.mayHaveGaps(mode) && !p.isTimeOf(past.Commit) && p.hasGapAfter(past.Commit, later) {
 			past.state = inGap
 		}
 		p.offsets[partition] = past
 	}
+}
+
+// mayHaveGaps reports whether a reset in Kafka can reach the group. It cannot if its offsets are never imported.
+func (p *undoPlan) mayHaveGaps(mode string) bool {
+	return p.local.Upstream || mode != ownership.Off.String()
 }
 
 // isTimeOf reports whether the plan is for the very millisecond of a commit.

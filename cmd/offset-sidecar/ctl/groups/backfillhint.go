@@ -1,0 +1,73 @@
+package groups
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+const backfillGuide = "docs/guides/backfill.md"
+
+// datedNote returns the note of a new range file. Its time distinguishes the file from an earlier one of that name.
+func datedNote(origin string) string { return origin + "; file created " + phrase.TimeArg(time.Now()) }
+
+// describeRanges returns the size of ranges: "120 records in 3 partitions".
+func describeRanges(ranges rangefile.Ranges) string {
+	partitions := map[group.Partition]bool{}
+	for _, r := range ranges {
+		if r.Count() > 0 {
+			partitions[group.Partition{Topic: r.Topic, Index: r.Partition}] = true
+		}
+	}
+	return phrase.Quantity(int(ranges.Count()), "record") + " in " + phrase.Quantity(len(partitions), "partition")
+}
+
+// printSaveHint mentions --save if a plan without it skips records.
+func printSaveHint(c *subcommand.Invocation, changes []change) {
+	if c.IsSet("save") || !slices.ContainsFunc(changes, func(c change) bool { return c.movesForward() }) {
+		return
+	}
+
+	how := "'groups seek --save FILE' keeps skipped offsets"
+	if c.Command.Name == "seek" && !c.Bool("execute") {
+		how = "Add --save FILE to keep their offsets"
+	}
+	phrase.Fprintf(c.Stdout, "This skips records. %s for a backfill: see %s.\n", how, backfillGuide)
+}
+
+// printBackfillCommand prints the command that processes the range file at path.
+func (k *kafkaClient) printBackfillCommand(ctx context.Context, c *subcommand.Invocation, out io.Writer, path string) {
+	phrase.Fprintf(out, "To plan their backfill, with the COMMAND that starts the application (see %s):\n"+
+		"  offset-sidecar backfill %s %s --workers 4 -- COMMAND\n",
+		backfillGuide, phrase.ShellQuote(path), k.upstreamFlags(ctx, c))
+}
+
+// upstreamFlags returns the flags with which a worker reaches the brokers, or a placeholder if they are unknown.
+func (k *kafkaClient) upstreamFlags(ctx context.Context, c *subcommand.Invocation) string {
+	const unknown = "--upstream BROKER:PORT"
+	connected, err := k.identify(ctx, commandGroup(c))
+	if err != nil {
+		return unknown
+	}
+
+	if connected.kind == plainBroker && c.IsSet("bootstrap") {
+		flags := "--upstream " + phrase.ShellQuote(c.String("bootstrap"))
+		if c.IsSet("command-config") {
+			flags += " --upstream-config " + phrase.ShellQuote(c.String("command-config"))
+		}
+		return flags
+	}
+
+	sidecar := sidecarAt(k.AdminAddr)
+	if sidecar == nil || (!k.adminMatches && sidecar.NodeID != connected.NodeID) {
+		return unknown
+	}
+	return "--upstream " + phrase.ShellQuote(strings.Join(sidecar.Upstream.Seeds, ","))
+}

@@ -1,0 +1,202 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/urfave/cli/v2"
+)
+
+func rangeCommand(p *subcommand.Program) *cli.Command {
+	flags := []cli.Flag{
+		&cli.BoolFlag{Name: "processed", Usage: "select what the group consumed between the times, " +
+			"rounded outward to its commits"},
+		&cli.BoolFlag{Name: "written", Usage: "select the records with a timestamp between the times"},
+		&cli.StringFlag{Name: "from", Usage: "`TIME` at which the window starts: " + phrase.TimeHelp},
+		&cli.StringFlag{Name: "to", Usage: "`TIME` at which the window ends", DefaultText: "now"},
+	}
+	cmd := p.NewCommand("range GROUP",
+		"print a range file for 'backfill', with the records that were processed or written between two times",
+		groupsRange, flags, limitFlags(), sourceFlag, addressFlags())
+	cmd.Description = "If the range of any partition cannot be found, no file is printed.\n" +
+		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 the file lacks processed records that Kafka has deleted."
+	return cmd
+}
+
+// window is the period of 'groups range'. It includes both ends.
+type window struct{ from, to time.Time }
+
+func (w window) String() string {
+	return "between " + phrase.TimeArg(w.from) + " and " + phrase.TimeArg(w.to)
+}
+
+func parseWindow(c *subcommand.Invocation, now time.Time) (w window, err error) {
+	if c.String("from") == "" {
+		return w, c.UsageError("--from TIME is missing")
+	}
+	w.from, err = phrase.ParseTime(c.String("from"), now)
+	if err != nil {
+		return w, exit.UsageError(fmt.Errorf("--from: %w", err))
+	}
+
+	w.to = now
+	if c.IsSet("to") && c.String("to") != "now" {
+		w.to, err = phrase.ParseTime(c.String("to"), now)
+		if err != nil {
+			return w, exit.UsageError(fmt.Errorf("--to: %w", err))
+		}
+	}
+	if !w.from.Before(w.to) {
+		return w, exit.UsageError(fmt.Errorf("--from (%s) must be before --to (%s); without --to, the window ends now",
+			phrase.TimeArg(w.from), phrase.TimeArg(w.to)))
+	}
+	return w, nil
+}
+
+// rangeQuery is one run of 'groups range'.
+type rangeQuery struct {
+	historyQuery
+	window
+	invocation *subcommand.Invocation
+	kafka      *kafkaClient
+}
+
+// rangeResult is what a rangeQuery has found.
+type rangeResult struct {
+	ranges rangefile.Ranges
+	// unknown has the partitions whose range was not found, and lost those in which some of it has been deleted.
+	unknown, lost skipped
+	warnings      skipped
+	// awaitsCommit is set if the group's next commit could change the result.
+	awaitsCommit bool
+}
+
+// groupsRange implements 'groups range'.
+func groupsRange(c *subcommand.Invocation) error {
+	selected, err := parseHistoryQuery(c)
+	if err != nil {
+		return err
+	}
+	switch {
+	case selected.group == "":
+		return c.UsageError("GROUP is empty")
+	case c.Bool("processed") == c.Bool("written"):
+		return c.UsageError("expected either --processed, for what the group consumed between the times, " +
+			"or --written, for what was produced then; they differ if the group was behind")
+	case c.Bool("written") && c.IsSet("source"):
+		return c.UsageError("--source requires --processed")
+	}
+	period, err := parseWindow(c, time.Now())
+	if err != nil {
+		return err
+	}
+
+	ctx, kafka, done, err := connectGroups(c)
+	if err != nil {
+		return err
+	}
+	defer done()
+
+	q := &rangeQuery{historyQuery: selected, window: period, invocation: c, kafka: kafka}
+	find, verb := q.findWritten, "written"
+	if c.Bool("processed") {
+		find, verb = q.findProcessed, "processed"
+	}
+	result, err := find(ctx)
+	if err != nil {
+		return err
+	}
+	return q.print(ctx, result, verb+" "+period.String())
+}
+
+// print writes the file to stdout, and everything else to stderr.
+func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string) error {
+	c := q.invocation
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	// A backfill of a file that lacks a partition would succeed, and hide the omission.
+	if len(result.unknown) > 0 {
+		return fmt.Errorf("%w\nTo leave those partitions out, name the others with --topic TOPIC:PARTITION,…",
+			result.unknown.list("cannot find the records that were "+note+":"))
+	}
+
+	file := rangefile.File{Group: q.group, Note: datedNote(note), Ranges: result.ranges}
+	if _, err := c.Stdout.Write(file.Encode()); err != nil {
+		return err
+	}
+
+	if len(result.warnings) > 0 {
+		fmt.Fprintln(c.Stderr, result.warnings.list("warning:"))
+	}
+	if file.Ranges.Count() == 0 {
+		phrase.Fprintf(c.Stderr, "The file has no ranges: Kafka has no records that were %s.\n", note)
+	} else {
+		phrase.Fprintf(c.Stderr, "The file has %s, %s.\n", describeRanges(file.Ranges), note)
+		q.kafka.printBackfillCommand(ctx, c, c.Stderr, "FILE")
+	}
+
+	if len(result.lost) > 0 {
+		return exit.PartialError(result.lost.list("the file is incomplete:"))
+	}
+	return nil
+}
+
+// positionOf returns a partition of the group in the form that [skipped] takes.
+func (q *rangeQuery) positionOf(p group.Partition) position {
+	return position{Group: q.group, Topic: p.Topic, Partition: p.Index}
+}
+
+// eachLog calls find with each selected partition of the topics, and adds its range or its error to result.
+func (q *rangeQuery) eachLog(
+	ctx context.Context, topics kadm.TopicDetails, result *rangeResult,
+	find func(*windowLog) (start, stop int64, err error),
+) error {
+	var partitions []group.Partition
+	var names []string
+	for _, topic := range topics.Sorted() {
+		if describeFailed(topic) {
+			return q.kafka.WrapErr("describing topic "+topic.Topic, topic.Err)
+		}
+		if isMissingTopic(topic) || topic.Topic == group.OffsetsTopic {
+			continue
+		}
+		names = append(names, topic.Topic)
+		for _, p := range topic.Partitions.Sorted() {
+			if q.topics.covers(p.Topic, p.Partition) {
+				partitions = append(partitions, group.Partition{Topic: p.Topic, Index: p.Partition})
+			}
+		}
+	}
+	if len(partitions) == 0 {
+		return fmt.Errorf("group %s has no offsets in an existing topic; with --written, name its topics with --topic",
+			phrase.Group(q.group))
+	}
+
+	logOf, err := q.listWindowLogs(ctx, names)
+	if err != nil {
+		return err
+	}
+	progress := q.invocation.Progress("partitions searched")
+	for i, p := range partitions {
+		progress(i, len(partitions))
+		r := rangefile.Range{Topic: p.Topic, TopicID: rangefile.TopicID(topics[p.Topic].ID), Partition: p.Index}
+		log, err := logOf(p)
+		if err == nil {
+			r.Start, r.Stop, err = find(log)
+		}
+		if err != nil {
+			result.unknown.addPartition(q.positionOf(p), "%v", err)
+			continue
+		}
+		result.ranges = append(result.ranges, r)
+	}
+	return nil
+}

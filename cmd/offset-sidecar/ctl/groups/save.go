@@ -1,0 +1,163 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/urfave/cli/v2"
+)
+
+var saveFlag = []cli.Flag{&cli.StringFlag{
+	Name:  "save",
+	Usage: "before seeking, add the offsets that are skipped to the range file `FILE`, for 'backfill'",
+}}
+
+// checkSaveFlag fails if --save names a file that cannot take the group's ranges.
+func checkSaveFlag(c *subcommand.Invocation, id string) error {
+	if !c.IsSet("save") {
+		return nil
+	}
+	path := c.String("save")
+	if path == "" || path[0] == '-' {
+		return c.UsageError(fmt.Sprintf("--save %q: expected the name of a file", path))
+	}
+	if _, err := rangefile.Widened(path, rangefile.File{Group: id}); err != nil {
+		return exit.UsageError(fmt.Errorf("--save: %w; choose another file", err))
+	}
+	return nil
+}
+
+// savedSkips is the file of 'groups seek --save'. It is on disk before any offset changes, and is only ever widened, so
+// that the file and the group together cover every offset wherever the command is interrupted.
+//
+// It is nil without --save and in a dry run. Its methods then do nothing.
+type savedSkips struct {
+	invocation *subcommand.Invocation
+	// logs has each partition of the seek as a range from the start of its log.
+	logs map[group.Partition]rangefile.Range
+	file rangefile.File
+}
+
+// saveSkips saves what the changes are going to skip. In a dry run, it only prints what it would save.
+func (k *kafkaClient) saveSkips(ctx context.Context, c *subcommand.Invocation, changes []change) (*savedSkips, error) {
+	if !c.IsSet("save") {
+		return nil, nil
+	}
+	s := &savedSkips{invocation: c, logs: map[group.Partition]rangefile.Range{}}
+	if err := s.readLogs(ctx, k, changes); err != nil {
+		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
+	}
+
+	widen, verb := rangefile.Widened, "Would save"
+	if c.Bool("execute") {
+		widen, verb = rangefile.Add, "Saved"
+	}
+	added := s.skippedBy(changes)
+	file, err := widen(c.String("save"), added)
+	if err != nil {
+		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
+	}
+	s.file = file
+
+	var besides string
+	if earlier := file.Ranges.Count() - added.Ranges.Count(); earlier > 0 {
+		besides = fmt.Sprintf(", which already has %d more", earlier)
+	}
+	phrase.Fprintf(c.Stdout, "%s the offsets of %s to %s%s.\n",
+		verb, describeRanges(added.Ranges), c.String("save"), besides)
+	if !c.Bool("execute") {
+		return nil, nil
+	}
+	return s, nil
+}
+
+// readLogs fills in logs, and warns where a range cannot start at the committed offset.
+func (s *savedSkips) readLogs(ctx context.Context, k *kafkaClient, changes []change) error {
+	if len(changes) == 0 {
+		return nil
+	}
+	names := topicsOf(newPositions(changes))
+	topics, err := k.DescribeTopics(ctx, names)
+	if err != nil {
+		return err
+	}
+	startOf, err := k.ListOffsets(ctx, remote.LogStart, names...)
+	if err != nil {
+		return err
+	}
+
+	var warnings skipped
+	for _, c := range changes {
+		start, err := startOf(c.Topic, c.Partition)
+		if err != nil {
+			return fmt.Errorf("%s: %w", phrase.Partition(c.Topic, c.Partition), err)
+		}
+		s.logs[c.topicPartition()] = rangefile.Range{
+			Topic: c.Topic, TopicID: rangefile.TopicID(topics[c.Topic].ID), Partition: c.Partition, Start: start,
+		}
+
+		switch {
+		case c.oldOffset < 0 && start < c.Offset:
+			warnings.addPartition(c.position, "no offset is committed, so the range starts with the oldest record")
+		case c.oldOffset >= 0 && c.oldOffset < start:
+			warnings.addPartition(c.position, "Kafka has already deleted offsets %d to %d", c.oldOffset, start-1)
+		}
+	}
+	if len(warnings) > 0 {
+		fmt.Fprintln(s.invocation.Stderr, warnings.list("warning: --save:"))
+	}
+	return nil
+}
+
+func (s *savedSkips) skippedBy(changes []change) rangefile.File {
+	file := rangefile.File{Group: s.invocation.Args[0], Note: datedNote("skipped by groups seek")}
+	for _, c := range changes {
+		r := s.logs[c.topicPartition()]
+		r.Start = max(r.Start, c.oldOffset)
+		r.Stop = c.Offset
+		file.Ranges = append(file.Ranges, r)
+	}
+	return file
+}
+
+// widen saves more if a live seek has replaced lower offsets than those that were committed before it.
+func (s *savedSkips) widen(done []change) error {
+	if s == nil {
+		return nil
+	}
+	more := s.skippedBy(done)
+	missing := more.Ranges.Subtract(s.file.Ranges)
+	if len(missing) == 0 {
+		return nil
+	}
+
+	file, err := rangefile.Add(s.invocation.String("save"), more)
+	if err != nil {
+		return fmt.Errorf("--save: %w; the seek has also skipped %v, so add that to the file", err, missing)
+	}
+	s.file = file
+	return nil
+}
+
+// printNextStep prints how to process the file.
+func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
+	if s == nil || s.file.Ranges.Count() == 0 {
+		return
+	}
+	c := s.invocation
+	phrase.Fprintf(c.Stdout, "\n%s has %s. Once skipped, they do not count as lag, and only a backfill processes them.\n",
+		c.String("save"), describeRanges(s.file.Ranges))
+
+	// The image has no tools with which to copy a file out of it.
+	if _, isInImage := c.Lookup(settings.ContainerVariable); isInImage {
+		fmt.Fprintf(c.Stdout, "That file is in the container, so keep this copy:\n%s", s.file.Encode())
+	}
+	k.printBackfillCommand(ctx, c, c.Stdout, c.String("save"))
+}
