@@ -58,13 +58,16 @@ var columnAliasHelp = [...]string{
 
 var (
 	excelSeparator = regexp.MustCompile(`^"?sep=([^"\r\n])"?(?:\r\n?|\n)`)
-	quotedOrNot    = regexp.MustCompile(`"(?:[^"]|"")*"|[^"]+|"`)
-	nonLetter      = regexp.MustCompile(`\PL`)
-	nonDigit       = regexp.MustCompile(`\D`)
-	numeric        = regexp.MustCompile(`^\d[\d.,]*([eE]\+?\d+)?$`)
-	decimals       = regexp.MustCompile(`^\d+[.,]0{1,2}$`)
-	thousands      = regexp.MustCompile(`^\d{1,3}([.,'\s\x{a0}\x{202f}]\d{3})+$`)
-	exponent       = regexp.MustCompile(`^\d+(?:[.,](\d+))?[eE]\+?(\d+)$`)
+	// toolNotice matches what kafka-consumer-groups prints about a group beside its table.
+	toolNotice = regexp.MustCompile(
+		`(?m)^[ \t]*(Warning: )?Consumer group '[^\r\n]*' (has no active members|is rebalancing)\.`)
+	quotedOrNot = regexp.MustCompile(`"(?:[^"]|"")*"|[^"]+|"`)
+	nonLetter   = regexp.MustCompile(`\PL`)
+	nonDigit    = regexp.MustCompile(`\D`)
+	numeric     = regexp.MustCompile(`^\d[\d.,]*([eE]\+?\d+)?$`)
+	decimals    = regexp.MustCompile(`^\d+[.,]0{1,2}$`)
+	thousands   = regexp.MustCompile(`^\d{1,3}([.,'\s\x{a0}\x{202f}]\d{3})+$`)
+	exponent    = regexp.MustCompile(`^\d+(?:[.,](\d+))?[eE]\+?(\d+)$`)
 )
 
 // decodeText converts UTF-8 or UTF-16 content to a string. It rejects legacy code pages, because a wrong guess would
@@ -99,6 +102,7 @@ func decodeText(content []byte, errs *parseErrors) string {
 
 // readTable parses text with each candidate separator and uses the one that can parse every row.
 func readTable(text, group string, errs *parseErrors) (all []Position, uncommittedRows int) {
+	text = toolNotice.ReplaceAllString(text, "")
 	separators := []rune{',', ';', '\t', spaceSeparator, multiSpaceSeparator}
 	if first := excelSeparator.FindStringSubmatch(text); first != nil {
 		separators = []rune(first[1])
@@ -139,6 +143,9 @@ type tableParser struct {
 	group       string   // default for rows without a group
 	header      *columns // nil until a header line is seen
 	columnCount int      // number of columns in the header
+	// clientColumn is the index of CONSUMER-ID in the table of kafka-consumer-groups, or 0. From there on, cells can
+	// contain spaces.
+	clientColumn int
 
 	positions       []Position
 	uncommittedRows int
@@ -290,7 +297,23 @@ func (t *tableParser) parseHeader(at string, cells []string) bool {
 		t.group = "?" // report the missing group once, not for each row
 	}
 	t.header, t.columnCount = &found, len(cells)
+
+	t.clientColumn = 0
+	if at := slices.Index(cells, "CONSUMER-ID"); t.separator == spaceSeparator && at > slices.Max(found[:]) {
+		t.clientColumn = at
+	}
 	return true
+}
+
+// hasSpacesOnlyInClient reports whether a row of kafka-consumer-groups has more cells than its header only because of
+// its client id. A space in the group's name would shift the topic, or the lag, to where the other kind of cell belongs.
+func (t *tableParser) hasSpacesOnlyInClient(cells []string) bool {
+	firstNumber := t.header[partitionColumn]
+	isText := func(cell string) bool {
+		_, err := strconv.ParseInt(cell, 10, 64)
+		return err != nil && cell != "-"
+	}
+	return t.clientColumn > 0 && firstNumber+slices.IndexFunc(cells[firstNumber:], isText) == t.clientColumn
 }
 
 // parsePosition parses a data row.
@@ -299,7 +322,7 @@ func (t *tableParser) parsePosition(cells []string) (p Position, err error) {
 	switch {
 	case layout != nil && t.separator == multiSpaceSeparator && len(cells) < t.columnCount:
 		return p, errors.New("columns must be separated by at least two spaces")
-	case layout != nil && len(cells) > t.columnCount:
+	case layout != nil && len(cells) > t.columnCount && !t.hasSpacesOnlyInClient(cells):
 		return p, fmt.Errorf("%d columns, but the header line has %d; quote names that contain the separator",
 			len(cells), t.columnCount)
 	case layout != nil:

@@ -55,6 +55,15 @@ func TestCommonTableFormatsAreParsed(t *testing.T) {
 		"reordered columns":    "topic,partition,offset,group\norders,0,12,orders\norders,1,7,orders\norders,0,3,billing\n",
 		"title above a header": "Offsets of Monday,,,\n,,,\ngroup,topic,partition,offset\n" + threeRows,
 		"more columns":         "group,topic,partition,offset,end,lag\norders,orders,0,12,20,8\norders,orders,1,7,7,0\nbilling,orders,0,3,20,17\n",
+		"--describe with spaces in a client id, and notices at the end": `
+GROUP   TOPIC  PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG  CONSUMER-ID        HOST      CLIENT-ID
+orders  orders 0          12              20              8    Order Service-1f3a /10.0.0.1 Order Service
+orders  orders 1          7               7               0    Order Service-1f3a /10.0.0.1 Order Service
+billing orders 0          3               20              17   -                  -         -
+
+Warning: Consumer group 'shipping 2' is rebalancing.
+Consumer group 'billing' has no active members.
+`,
 		"kafka-consumer-groups --describe": `
 Consumer group 'orders' has no active members.
 
@@ -183,5 +192,14 @@ func TestDocumentedColumnAliasesAreAccepted(t *testing.T) {
 				t.Errorf("%q is not accepted as the %s column", word, columnNames[column])
 			}
 		}
+	}
+}
+
+// The space shifts the columns, so the topic 7 would be taken for a partition.
+func TestSpaceInGroupIsNotTakenForOneInClientID(t *testing.T) {
+	const table = "GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG CONSUMER-ID HOST CLIENT-ID\n" +
+		"my group 7 0 12 20 8 worker-1f3a /10.0.0.1 worker\n"
+	if got, _, err := Read("f", []byte(table), "", ""); err == nil {
+		t.Errorf("got %v, want an error", got)
 	}
 }
