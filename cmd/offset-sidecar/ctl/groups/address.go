@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
@@ -25,6 +26,10 @@ func addressFlags() []cli.Flag {
 // kafkaClient is the connection of a 'groups' subcommand.
 type kafkaClient struct {
 	*remote.Kafka
+
+	probeOnce      sync.Once
+	probedAsBroker bool // see isKnownBroker
+
 	// server is nil until identify has run.
 	server *server
 	// adminMatches is set by useAdmin if AdminAddr belongs to the same cluster. Reports then come from that address.

@@ -49,6 +49,10 @@ const (
 func (k *kafkaClient) control(
 	ctx context.Context, id string, cmd *group.Command, mode controlMode,
 ) (*group.Description, error) {
+	if k.isKnownBroker(ctx) {
+		return nil, errNoControl
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
 	defer cancel()
 

@@ -58,6 +58,13 @@ func (k *kafkaClient) identify(ctx context.Context, id string) (*server, error) 
 	return k.server, nil
 }
 
+// isKnownBroker reports whether k is certainly connected to a broker. That gets no request for sidecars, because it would
+// wait for its controller.
+func (k *kafkaClient) isKnownBroker(ctx context.Context) bool {
+	k.probeOnce.Do(func() { k.probedAsBroker = k.ProbeForBroker(ctx) })
+	return k.probedAsBroker
+}
+
 // isOlderSidecar distinguishes an older sidecar from a broker, by sending requests that only sidecars understand.
 func (k *kafkaClient) isOlderSidecar(ctx context.Context, id string) (bool, error) {
 	// In front of a broker that lacks those requests, an older sidecar lacks them too. Only its ports reveal it.
@@ -86,6 +93,9 @@ func (k *kafkaClient) isOlderSidecar(ctx context.Context, id string) (bool, erro
 
 // queryOwners asks who owns the groups, with a dry run of their adoption.
 func (k *kafkaClient) queryOwners(ctx context.Context, ids ...string) (owners map[string]string, refused error) {
+	if k.isKnownBroker(ctx) {
+		return nil, remote.ErrKafkaBroker
+	}
 	const queryOnly = true
 	return k.RequestOwners(ctx, remote.OwnerSidecars, ids, queryOnly)
 }

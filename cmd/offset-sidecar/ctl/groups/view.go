@@ -74,6 +74,9 @@ func (k *kafkaClient) optionalReport(ctx context.Context, c *subcommand.Invocati
 
 // requestView asks the sidecar at --bootstrap for a view.
 func (k *kafkaClient) requestView(ctx context.Context, view api.View, id string) (result *api.ViewResult, err error) {
+	if k.isKnownBroker(ctx) {
+		return nil, errNoControl
+	}
 	resp, err := k.Raw.AskSeed(ctx, api.ViewRequest(view, id))
 	if err != nil {
 		return nil, err

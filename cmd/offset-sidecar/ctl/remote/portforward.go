@@ -31,6 +31,11 @@ func ForwardHint(what string, ports ...string) string {
 
 // isSidecar reports whether the seed accepts a request that only sidecars serve. Older ones serve only the second.
 func (k *Kafka) isSidecar(ctx context.Context) bool {
+	probed, err := brokerProbe().RequestWith(ctx, k.Raw.SeedBrokers()[0])
+	if err == nil && isFromBroker(probed) {
+		return false
+	}
+
 	for _, req := range []*kmsg.IncrementalAlterConfigsRequest{
 		api.ViewRequest(api.SidecarView, api.CommandClientID),
 		command.HomesRequest(OwnerSidecars, []string{api.CommandClientID}, true),

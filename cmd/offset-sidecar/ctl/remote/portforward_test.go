@@ -38,6 +38,7 @@ func TestRefusedConnectionsNameThePortsToForward(t *testing.T) {
 		return resp, nil, true
 	})
 	sidecar.ControlKey(int16(kmsg.IncrementalAlterConfigs), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		sidecar.KeepControl()
 		resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 		resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ErrorMessage: new(`{"body": {}}`)}}
 		return resp, nil, true
