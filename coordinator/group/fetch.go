@@ -179,6 +179,12 @@ func (s *State) fetchAll(
 // topicOffsets returns the visible offsets of a topic, and false if there are none.
 func (f *offsetFetch) topicOffsets(offsets *topicOffsets) (t kmsg.OffsetFetchResponseGroupTopic, ok bool) {
 	t.Topic = offsets.name()
+
+	// As on Kafka, a topic that ACLs hide is not listed. Tools would otherwise fail to look up its log.
+	if !f.AcceptUnknownTopics && f.Topics.IsHidden(t.Topic, [16]byte{}) {
+		return t, false
+	}
+
 	current := f.state.lookUpIncarnation(t.Topic, f.Topics)
 	t.TopicID = current.id
 	if current.id == [16]byte{} && f.AcceptUnknownTopics {

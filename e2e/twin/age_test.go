@@ -85,7 +85,7 @@ type undoPoint struct {
 	offsets map[string]string
 }
 
-var planRow = regexp.MustCompile(`(?m)^\S+ +(\S+) +(\d+) +\S+ +(\d+)\b`)
+var planRow = regexp.MustCompile(`(?m)^\s*\S+ +(\S+) +(\d+) +\S+ +(\d+)\b`)
 
 // planUndo returns the offsets to which undo would set the source's partitions, and the command's output.
 func (s *side) planUndo(at, history string) (offsets map[string]string, out string) {

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // groupsUndo implements 'groups undo'.
@@ -58,6 +59,9 @@ func (k *kafkaClient) undoPositions(
 	if plan.local != nil {
 		warnIfTruncated(c, plan.local)
 	}
+	if plan.local != nil && len(q.topics) == 0 {
+		k.dropRetiredTopics(ctx, plan)
+	}
 
 	// By naming this source, the user accepts the risk of its gaps.
 	if q.source == sourceSidecars {
@@ -78,6 +82,25 @@ func (k *kafkaClient) undoPositions(
 
 	plan.print(c, q.group, k.server, unknown)
 	return wanted, nil
+}
+
+// dropRetiredTopics removes from a plan the topics that ACLs hide, and that have had no commit since its time.
+func (k *kafkaClient) dropRetiredTopics(ctx context.Context, plan *undoPlan) {
+	isUnchanged := map[string]bool{}
+	for _, c := range plan.local.Commits {
+		isUnchanged[c.Topic] = true
+	}
+	for _, c := range plan.local.Commits {
+		if c.At.After(plan.then) && c.Offset >= 0 {
+			delete(isUnchanged, c.Topic)
+		}
+	}
+
+	// After an error, the command reports those topics like any that it cannot restore.
+	topics, _ := k.DescribeTopics(ctx, slices.Collect(maps.Keys(isUnchanged)))
+	maps.DeleteFunc(plan.offsets, func(p group.Partition, _ pastOffset) bool {
+		return errors.Is(topics[p.Topic].Err, kerr.TopicAuthorizationFailed)
+	})
 }
 
 // positions returns the offsets to restore, and the names of the partitions without one. It adds to skips the
