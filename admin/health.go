@@ -63,8 +63,8 @@ type Probe struct {
 	History func(ctx context.Context, id string) (*lag.CommitHistory, error)
 	// LagHistory returns the value of /lag/G: a group's offsets and lag, sampled every step.
 	LagHistory func(ctx context.Context, id string, since, until time.Time, step time.Duration) (*lag.History, error)
-	// Peek returns the value of /peek/G: a group's next records in one of its partitions.
-	Peek func(ctx context.Context, id, topic string, partition int32) (any, error)
+	// Peek returns the value of /peek/G: a group's next records in one of its partitions, from an offset on.
+	Peek func(ctx context.Context, id, topic string, partition int32, offset int64) (any, error)
 	// CommandLine is the value of /debug/pprof/cmdline. The caller removes secrets.
 	CommandLine []string
 	// Metrics serves /metrics.

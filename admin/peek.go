@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -11,7 +12,7 @@ import (
 var ErrPeekForbidden = errors.New(
 	"records are not shown with --client-acls upstream; use 'offset-sidecar groups peek' with your own login")
 
-// peekHandler handles GET /peek/G?topic=T&partition=P. It serves one request at a time, which limits its memory.
+// peekHandler handles GET /peek/G?topic=T&partition=P[&offset=O]. It serves one request at a time, to limit its memory.
 func (s *Server) peekHandler() http.HandlerFunc {
 	slot := make(chan struct{}, 1)
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -25,6 +26,12 @@ func (s *Server) peekHandler() http.HandlerFunc {
 			http.Error(w, "topic=TOPIC and partition=NUMBER are required", http.StatusBadRequest)
 			return
 		}
+		offset, err := strconv.ParseUint(cmp.Or(r.FormValue("offset"), "0"), 10, 63)
+		if err != nil {
+			http.Error(w, "offset must be a number, such as the field next of the previous page", http.StatusBadRequest)
+			return
+		}
+
 		ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 		defer cancel()
 		select {
@@ -34,7 +41,7 @@ func (s *Server) peekHandler() http.HandlerFunc {
 			http.Error(w, "other requests are reading records; try again", http.StatusServiceUnavailable)
 			return
 		}
-		switch page, err := s.probe.Peek(ctx, id, topic, int32(partition)); {
+		switch page, err := s.probe.Peek(ctx, id, topic, int32(partition), int64(offset)); {
 		case errors.Is(err, ErrPeekForbidden):
 			http.Error(w, err.Error(), http.StatusForbidden)
 		case err != nil:

@@ -26,10 +26,17 @@ func TestPeekRouteServesOnlyTheGroupsPartitions(t *testing.T) {
 	if page.Offset != 5 || page.End != 10 || len(page.Records) != 5 || page.Records[0].Offset != 5 {
 		t.Errorf("got %+v, want offsets 5 to 9", page)
 	}
+	for offset, want := range map[string]int64{"8": 8, "2": 5} {
+		cmdtest.GetJSON(t, route+"group=g&topic=t&partition=0&offset="+offset, &page)
+		if page.Offset != want {
+			t.Errorf("the page for offset %s starts at %d, want %d", offset, page.Offset, want)
+		}
+	}
 	for query, want := range map[string]int{
-		"group=g&topic=other&partition=0": http.StatusNotFound,
-		"group=h&topic=t&partition=0":     http.StatusNotFound,
-		"group=g&topic=t":                 http.StatusBadRequest,
+		"group=g&topic=t&partition=0&offset=x": http.StatusBadRequest,
+		"group=g&topic=other&partition=0":      http.StatusNotFound,
+		"group=h&topic=t&partition=0":          http.StatusNotFound,
+		"group=g&topic=t":                      http.StatusBadRequest,
 	} {
 		resp, err := http.Get(route + query)
 		if err != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -36,6 +37,8 @@ type Query struct {
 	Count       int
 	KeepRaw     bool // set Record.Raw, which keeps the record's whole batch in memory
 	SkipAborted bool
+	// OnThrottle, if set, is called before Read waits for a broker's quota.
+	OnThrottle func(wait time.Duration)
 }
 
 // Page is the result of a Query.
@@ -158,12 +161,12 @@ func (r *reader) fetch(ctx context.Context, isolation int8) (*kmsg.FetchResponse
 		{Topic: r.query.Topic, TopicID: r.topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 	}
 
-	resp, err := req.RequestWith(ctx, r.leader)
+	resp, err := r.sendFetch(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return nil, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), errors.New("the broker is throttling this client"))
+		return nil, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), errors.New("the broker's response lacks the partition"))
 	}
 
 	fetched := &resp.Topics[0].Partitions[0]
@@ -171,6 +174,31 @@ func (r *reader) fetch(ctx context.Context, isolation int8) (*kmsg.FetchResponse
 		return nil, errors.New("it is past the end of the log")
 	}
 	return fetched, kerr.ErrorForCode(fetched.ErrorCode)
+}
+
+// sendFetch repeats a fetch for as long as the broker throttles it, which it does by responding without records.
+func (r *reader) sendFetch(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponse, error) {
+	for {
+		resp, err := req.RequestWith(ctx, r.leader)
+		if err != nil || resp.ThrottleMillis <= 0 || hasRecords(resp) {
+			return resp, err
+		}
+
+		wait := time.Duration(resp.ThrottleMillis) * time.Millisecond
+		if r.query.OnThrottle != nil {
+			r.query.OnThrottle(wait)
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return nil, errors.New("the broker is throttling this client; try again, or raise its quota")
+		}
+	}
+}
+
+func hasRecords(resp *kmsg.FetchResponse) bool {
+	return len(resp.Topics) > 0 && len(resp.Topics[0].Partitions) > 0 &&
+		len(resp.Topics[0].Partitions[0].RecordBatches) > 0
 }
 
 // decode adds records until the page is full.

@@ -14,8 +14,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// peek returns a group's next records in one of its partitions. It reads them with the sidecar's login.
-func (s *Sidecar) peek(ctx context.Context, id, topic string, partition int32) (any, error) {
+// peek returns a group's next records in one of its partitions, from an offset on, but never those that it has already
+// committed. It reads them with the sidecar's login.
+func (s *Sidecar) peek(ctx context.Context, id, topic string, partition int32, offset int64) (any, error) {
 	if s.config.Proxy.CheckACLs {
 		return nil, admin.ErrPeekForbidden
 	}
@@ -38,7 +39,8 @@ func (s *Sidecar) peek(ctx context.Context, id, topic string, partition int32) (
 		return nil, err
 	}
 	defer client.Close()
-	query := peek.Query{Topic: topic, Partition: partition, Offset: r.Offsets[i].Offset, Count: peek.DefaultCount}
+	offset = max(offset, r.Offsets[i].Offset)
+	query := peek.Query{Topic: topic, Partition: partition, Offset: offset, Count: peek.DefaultCount}
 	page, err := peek.Read(ctx, client, query)
 	if err != nil && len(page.Records) == 0 {
 		return nil, fmt.Errorf("%w; try 'offset-sidecar groups peek'", err)

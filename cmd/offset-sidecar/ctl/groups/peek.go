@@ -113,13 +113,18 @@ func groupsPeek(c *subcommand.Invocation) error {
 		p.startAt(from)
 	}
 
+	announce := sync.OnceFunc(func() {
+		fmt.Fprintln(c.Stderr, "The broker is throttling this client; waiting for its quota. Ctrl-C shows what has been read.")
+	})
+	onThrottle := func(time.Duration) { announce() }
+
 	if c.IsSet("value-file") {
-		kafka.readPartitions(ctx, result.Partitions, peek.Query{Count: 1, KeepRaw: true})
+		kafka.readPartitions(ctx, result.Partitions, peek.Query{Count: 1, KeepRaw: true, OnThrottle: onThrottle})
 		return writeValueFile(c, result.Partitions[0])
 	}
 
 	isJSON := output == "json"
-	kafka.readPartitions(ctx, result.Partitions, peek.Query{Count: c.Int("count"), KeepRaw: isJSON})
+	kafka.readPartitions(ctx, result.Partitions, peek.Query{Count: c.Int("count"), KeepRaw: isJSON, OnThrottle: onThrottle})
 	if isJSON {
 		result.addFullRecords()
 	}
@@ -170,13 +175,11 @@ func (r *peekResult) err() error {
 // readPartitions runs a query from each partition's wanted offset.
 func (k *kafkaClient) readPartitions(ctx context.Context, all []*peekedPartition, query peek.Query) {
 	for batch := range slices.Chunk(all, peekConcurrency) {
-		ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
 		var reading sync.WaitGroup
 		for _, p := range batch {
 			reading.Go(func() { p.read(ctx, k, query) })
 		}
 		reading.Wait()
-		cancel()
 	}
 }
 
@@ -186,7 +189,23 @@ func (p *peekedPartition) read(ctx context.Context, k *kafkaClient, query peek.Q
 	query.Partition = p.Partition
 	query.Offset = p.wanted
 
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(remote.RetryTimeout, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
+
+	// If the user is told of throttling, the time limit starts again after it.
+	if announce := query.OnThrottle; announce != nil {
+		query.OnThrottle = func(wait time.Duration) {
+			announce(wait)
+			timeout.Reset(wait + remote.RetryTimeout)
+		}
+	}
+
 	page, err := peek.Read(ctx, k.Raw, query)
+	if errors.Is(err, context.Canceled) {
+		err = fmt.Errorf("reading offset %d: %w", page.Next, context.Cause(ctx))
+	}
 	p.Page = *page
 	if err != nil {
 		p.Error = err.Error()
