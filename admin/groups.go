@@ -311,6 +311,9 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	if len(r.MissingTopics) > 0 {
 		phrase.Fprintf(w, "no topic    %s\n", strings.Join(r.MissingTopics, ", "))
 	}
+	for _, pause := range r.DescribePauses() {
+		phrase.Fprintf(w, "paused      %s\n", pause)
+	}
 	if warning := r.PauseWarning(); warning != "" {
 		phrase.Fprintf(w, "warning     %s\n", warning)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -46,7 +47,11 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		history.Filter(since, group.Target{Topic: query.Get("topic"), Partition: int32(partition)})
 	}
-	s.respond(w, r, history, err, func(w io.Writer) { _ = WriteHistory(w, history) })
+	s.respond(w, r, history, err, func(w io.Writer) {
+		// The JSON keeps these commits, because 'groups undo' reads it.
+		history.HideBackdated()
+		_ = WriteHistory(w, history)
+	})
 }
 
 // WriteHistory writes a group's commits as a table, and its events as another.
@@ -54,19 +59,44 @@ func WriteHistory(w io.Writer, history *lag.CommitHistory) error {
 	if err := writeCommits(w, history); err != nil || len(history.Events) == 0 {
 		return err
 	}
+	fmt.Fprintln(w)
+	return WriteEvents(w, history.Events)
+}
+
+// WriteEvents writes a group's events as a table.
+func WriteEvents(w io.Writer, events []group.Event) error {
+	if len(events) == 0 {
+		_, err := fmt.Fprintln(w, "There are no matching events.")
+		return err
+	}
+
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "\nREQUESTED\tACTION\tDETAILS")
-	for _, e := range history.Events {
-		phrase.Fprintf(t, "%s\t%s\t%s\n", phrase.ExactTime(e.At), e.Action, describeEvent(&e))
+	hasAuthors := slices.ContainsFunc(events, func(e group.Event) bool { return e.Author != group.Author{} })
+	fmt.Fprint(t, "REQUESTED\tACTION\tDETAILS")
+	if hasAuthors {
+		fmt.Fprint(t, "\tUSER\tREASON")
+	}
+	fmt.Fprintln(t)
+
+	for _, e := range events {
+		phrase.Fprintf(t, "%s\t%s\t%s", phrase.ExactTime(e.At), e.Action, DescribeEvent(&e))
+		if hasAuthors {
+			phrase.Fprintf(t, "\t%s\t%s", cmp.Or(e.User, "-"), cmp.Or(e.Reason, "-"))
+		}
+		fmt.Fprintln(t)
 	}
 	return t.Flush()
 }
 
-// describeEvent returns what an event applied to.
-func describeEvent(e *group.Event) string {
+// DescribeEvent returns what an event applied to.
+func DescribeEvent(e *group.Event) string {
 	var parts []string
 	for _, t := range e.Targets {
-		parts = append(parts, report.TargetName(t.Topic, t.Partition))
+		part := report.TargetName(t.Topic, t.Partition)
+		if e.Action == group.ResetAction && t.Partition != group.AllPartitions {
+			part += fmt.Sprint(" to ", t.Offset)
+		}
+		parts = append(parts, part)
 	}
 	undo := ""
 	for _, m := range e.Moves {
@@ -78,6 +108,9 @@ func describeEvent(e *group.Event) string {
 		parts = append(parts, fmt.Sprintf("%s%s to %d", phrase.Partition(m.Topic, m.Partition), from, m.To))
 	}
 	text := cmp.Or(phrase.ShortList(parts, ", "), "no offset was written") + undo
+	if e.Automatic {
+		text += ", automatically"
+	}
 	if !e.Until.IsZero() {
 		text += ", until " + FormatTime(e.Until)
 	}

@@ -60,6 +60,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 		Upstream:      upstream,
 		Logger:        c.logger,
 		Metrics:       c.metrics,
+		Tracer:        c.config.Tracer,
 		AllowsControl: c.config.AllowsControl,
 		AddPods:       c.config.AddPods,
 	})

@@ -25,6 +25,7 @@ var (
 	SpanReadBarrier = spanName("read fence", trace.SpanKindInternal)    // coordinator: a read barrier, in which the voters confirm leadership
 	SpanReplicate   = spanName("replicate", trace.SpanKindClient)       // replicate: sending records to a peer, until they are on its disk
 	SpanStoreWrite  = spanName("store write", trace.SpanKindInternal)   // replicate: writing records, and syncing them unless --fsync is never
+	SpanGroupChange = spanName("group change", trace.SpanKindInternal)  // coordinator: an operator's command
 	SpanRebalance   = spanName("rebalance", trace.SpanKindInternal)     // coordinator: one rebalance, from trigger to assignment
 	SpanBackfill    = spanName("backfill part", trace.SpanKindInternal) // worker: one attempt at a part
 )
@@ -57,6 +58,9 @@ const (
 	AttrAssignor      = attribute.Key("offset_sidecar.assignor")            // rebalances: chosen by the members
 	AttrOutcome       = attribute.Key("offset_sidecar.outcome")             // rebalances: assigned, emptied or interrupted
 	AttrCause         = attribute.Key("offset_sidecar.cause")               // rebalances: the trigger
+	AttrAction        = attribute.Key("offset_sidecar.action")              // group changes: seek, pause and so on
+	AttrUser          = attribute.Key("user.name")                          // group changes: as the client has declared it
+	AttrReason        = attribute.Key("offset_sidecar.reason")              // group changes: the value of --reason
 	AttrCauseText     = attribute.Key("offset_sidecar.words")               // rebalance cause events: a description of the cause
 	AttrRequests      = attribute.Key("offset_sidecar.requests")            // raft append: number of requests in the batch
 	AttrPart          = attribute.Key("offset_sidecar.backfill.part")       // backfill part: its index, from 0

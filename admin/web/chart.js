@@ -16,6 +16,10 @@ export const markerKinds = {
   seek: { symbol: '◆', path: 'm5,-1l6,6l-6,6l-6,-6z' },
   pause: { symbol: '■', path: 'h10v10h-10z' },
   resume: { symbol: '►', path: 'l11,5l-11,5z' },
+  reset: { symbol: '◆', path: 'm5,-1l6,6l-6,6l-6,-6z' },
+  delete: { symbol: '▬', path: 'm0,3h10v4h-10z' },
+  adopt: { symbol: '▲', path: 'm5,0l5,9h-10z' },
+  handover: { symbol: '▲', path: 'm5,0l5,9h-10z' },
 }
 
 // roundUp returns the top of the y axis for values up to n.

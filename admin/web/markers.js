@@ -1,4 +1,4 @@
-// The markers of a group's chart: crashes, rebalances, seeks, pauses and resumes.
+// The markers of a group's chart: crashes, rebalances, and operators' changes.
 import { markerKinds } from '/dashboard/chart.js'
 import { isCrash } from '/dashboard/events.js'
 import { date, exactTime, number } from '/dashboard/format.js'
@@ -11,10 +11,21 @@ const shortList = names =>
 const targetName = t => !t.topic ? 'all topics' : t.partition < 0 ? 'topic ' + t.topic : `${t.topic}-${t.partition}`
 const moveText = m => `${targetName(m)}${m.from < 0 ? '' : ' from ' + number(m.from)} to ${number(m.to)}`
 
+const authorText = e => (e.automatic ? ', automatically' : e.user ? ' by ' + e.user : '') + (e.reason ? ': ' + e.reason : '')
+
 function eventText(e) {
   const what = shortList(e.targets?.map(targetName) ?? e.moves?.map(moveText) ?? [])
   const until = e.until ? ' until ' + date(Date.parse(e.until)) : ''
-  return e.action + (what ? ' of ' + what : ' (no offset written)') + until
+  return e.action + (what ? ' of ' + what : ' (no offset written)') + until + authorText(e)
+}
+
+// pauseNotes says who has made the pauses that are in force, and why.
+export function pauseNotes({ control, events }) {
+  const names = (e, rule) => e.targets?.some(t => t.topic === (rule.topic ?? '') && t.partition === rule.partition)
+  const causes = (control?.pauses ?? []).filter(rule => !rule.resumed)
+    .map(rule => events?.findLast(e => e.action === 'pause' && names(e, rule)))
+  return [...new Set(causes)].filter(e => e?.user || e?.reason)
+    .map(e => `Paused ${shortList(e.targets.map(targetName))}${authorText(e)}`)
 }
 
 function marker(time, kind, text) {

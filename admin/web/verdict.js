@@ -2,6 +2,7 @@
 import { el } from '/dashboard/dom.js'
 import { withCommands } from '/dashboard/command.js'
 import { duration, number, rate, sum, time } from '/dashboard/format.js'
+import { pauseNotes } from '/dashboard/markers.js'
 import { badge, statusOf, totalLag } from '/dashboard/status.js'
 
 // groupStatus renders a report's status and how long it has lasted.
@@ -10,7 +11,8 @@ export function groupStatus(g) {
   return status || !g.status_outdated ? [badge(status), ' ', g.status_since && time(g.status_since, true)] : []
 }
 
-export const verdict = g => [el('p', { className: 'verdict' }, g.verdict || g.summary), el('p', {}, g.evidence)]
+export const verdict = g => [el('p', { className: 'verdict' }, g.verdict || g.summary), el('p', {}, g.evidence),
+  ...pauseNotes(g).map(note => el('p', { className: 'pause-note' }, note))]
 
 // nextSteps renders what to do. On a narrow screen only the first step is expanded, to leave space for the chart.
 export function nextSteps(g) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/groups"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/local"
@@ -67,7 +68,7 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 			checks.Doctor, subcommand.Flags("run"), checks.DoctorFlags, subcommand.OutputFlag),
 		p.NewCommand("adopt GROUP…",
 			"migrate groups to the sidecars without stopping their consumers; without --execute, show their owners",
-			migrate.Adopt, checks.AdoptFlag, subcommand.ExecuteFlag, remote.BootstrapFlag, subcommand.OutputFlag,
+			migrate.Adopt, checks.AdoptFlag, audit.Flags(), remote.BootstrapFlag, subcommand.OutputFlag,
 			subcommand.Flags("run", "upstream", "upstream-config", "upstream-offsets", "admin")),
 		p.NewCommand("trace GROUP [TIME]",
 			"trace every request of a group for a limited time, regardless of sampling",

@@ -28,6 +28,12 @@ const (
 	PauseAction  Action = "pause"
 	ResumeAction Action = "resume"
 
+	// A command with one of these only records a change that has been made. See [Action.IsReport].
+	ResetAction    Action = "reset" // of a group without members
+	DeleteAction   Action = "delete"
+	AdoptAction    Action = "adopt"
+	HandoverAction Action = "handover"
+
 	// OverwriteAction is only found in events: local commits have replaced upstream offsets. See [Editor.Overwrite].
 	OverwriteAction Action = "overwrite"
 )
@@ -37,7 +43,7 @@ const (
 type Target struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Offset    int64  `json:"offset,omitempty"`   // for a seek
+	Offset    int64  `json:"offset,omitempty"`   // for a seek or a reset
 	Metadata  string `json:"metadata,omitempty"` // for a seek
 }
 
@@ -46,8 +52,9 @@ const AllPartitions = -1
 
 func (t *Target) partition() Partition { return Partition{t.Topic, t.Partition} }
 
-// Command is an operator's request to seek, pause or resume.
+// Command is an operator's request to seek, pause or resume, or to record another change.
 type Command struct {
+	Author
 	ID      string    `json:"id"` // unique; a command that is sent twice is executed once
 	Action  Action    `json:"action"`
 	Targets []Target  `json:"targets"`
@@ -95,6 +102,10 @@ func attemptOf(cmd *Command, seeks []Seek, events []Event) attempt {
 // Run executes a command. With dryRun it only validates it. An error is a *Problem.
 func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	s := e.s
+	if cmd.Action.IsReport() {
+		return s.report(id, cmd, dryRun)
+	}
+
 	g := s.findAndLoad(id)
 	c := cmp.Or(s.controls[id], &control{group: g})
 
@@ -214,12 +225,17 @@ func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) 
 	return planned, nil
 }
 
+var malformedCommand = &Problem{
+	Cause: "the command is malformed",
+	Hint:  "use the CLI of the same version as the sidecars",
+}
+
 // checkCommand returns why a command must be refused, or nil. g may be nil.
 func (s *State) checkCommand(g *group, cmd *Command, attempt attempt) *Problem {
 	info := g.machine().info()
 	switch {
 	case cmd.isMalformed(s.cfg.OffsetMetadataMaxSize):
-		return &Problem{Cause: "the command is malformed", Hint: "use the CLI of the same version as the sidecars"}
+		return malformedCommand
 	case g == nil:
 		return &Problem{Cause: "the sidecars have no such group", Hint: "see 'offset-sidecar groups list'"}
 	case cmd.Action == ResumeAction:
@@ -247,7 +263,7 @@ func (s *State) checkCommand(g *group, cmd *Command, attempt attempt) *Problem {
 // isMalformed reports whether the command is invalid for any group.
 func (cmd *Command) isMalformed(maxMetadataSize int) bool {
 	hasValidID := cmd.ID != "" && len(cmd.ID) <= maxReasonBytes
-	if !hasValidID || len(cmd.Targets) == 0 || cmd.DeadlineMillis < 0 {
+	if !hasValidID || !cmd.Author.isValid() || len(cmd.Targets) == 0 || cmd.DeadlineMillis < 0 {
 		return true
 	}
 
@@ -259,7 +275,7 @@ func (cmd *Command) isMalformed(maxMetadataSize int) bool {
 	switch cmd.Action {
 	case SeekAction:
 		return slices.ContainsFunc(cmd.Targets, isBadOffset)
-	case PauseAction, ResumeAction:
+	case PauseAction, ResumeAction, ResetAction, DeleteAction, AdoptAction, HandoverAction:
 		return slices.ContainsFunc(cmd.Targets, func(t Target) bool { return !t.isValidForPause() })
 	default:
 		return true

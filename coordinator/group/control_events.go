@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The events record lists a group's seeks, pauses, resumes and overwrites. The commit history drops old commits, so
+// The events record lists a group's changes by operators, and overwrites. The commit history drops old commits, so
 // this record preserves the exact offsets that a seek or an overwrite replaced.
 const (
 	keepEventsFor  = 30 * 24 * time.Hour // like the commit history
@@ -19,14 +19,18 @@ const (
 	OverwriteShownFor = 24 * time.Hour
 )
 
-// Event is a command that was executed, or an overwrite.
+// Event is a command that was executed, the end of a timed pause, or an overwrite.
 type Event struct {
+	Author
 	ID      string    `json:"id"`
 	Action  Action    `json:"action"`
 	At      time.Time `json:"at"`
 	Until   time.Time `json:"until,omitzero"`    // of a pause
-	Targets []Target  `json:"targets,omitempty"` // of a pause or resume
+	Targets []Target  `json:"targets,omitempty"` // of any command but a seek
 	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek or an overwrite has written
+
+	// Automatic is set for a resume at the end of a timed pause.
+	Automatic bool `json:"automatic,omitempty"`
 
 	// MaybeOwn is set only by 0.3.0, for an overwrite of offsets that it had probably written itself.
 	MaybeOwn bool `json:"maybe_own,omitempty"`
@@ -114,7 +118,7 @@ func indexOfEvent(events []Event, commandID string) int {
 // addEvent stores a group's events with one more for a command. That of a seek has no targets: addMoves lists its
 // partitions as they are written.
 func (s *State) addEvent(id string, events []Event, cmd *Command) {
-	e := Event{ID: cmd.ID, Action: cmd.Action, At: s.now.Truncate(time.Millisecond), Until: cmd.Until}
+	e := Event{Author: cmd.Author, ID: cmd.ID, Action: cmd.Action, At: s.now.Truncate(time.Millisecond), Until: cmd.Until}
 	if cmd.Action != SeekAction {
 		e.Targets = cmd.Targets
 	}

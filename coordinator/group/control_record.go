@@ -100,13 +100,12 @@ func (s *State) loadControl(g *group) {
 	c.expire(s)
 }
 
-// deleteControl deletes a group's pauses, seeks and events.
+// deleteControl deletes a group's pauses and seeks. Its events remain until expireOrphanedEvents.
 func (s *State) deleteControl(id string) {
 	if c := s.controls[id]; c != nil {
 		c.uninstall(s)
 	}
 	Editor{s}.Put(ControlRecord, id, nil)
-	Editor{s}.Put(EventsRecord, id, nil)
 }
 
 // controlVersion starts the values of the control and events records. JSON follows it.

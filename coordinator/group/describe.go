@@ -74,6 +74,8 @@ type Description struct {
 	AppliesRemoval bool `json:"applies_removal,omitempty"`
 	// AppliesStarts is false if the active sidecar is older, and ignores [Command.Starts].
 	AppliesStarts bool `json:"applies_starts,omitempty"`
+	// RecordsAuthor is false if the active sidecar is older, and ignores a command's [Author].
+	RecordsAuthor bool `json:"records_author,omitempty"`
 	// Stalled has the ids of the members that hang or keep crashing, if a pause or resume was only validated.
 	Stalled []string `json:"stalled,omitempty"`
 

@@ -94,6 +94,7 @@ func (s *State) expireOffsets() {
 		return
 	}
 
+	s.expireOrphanedEvents()
 	s.sweep = sweep{}
 	s.timers.arm(&s.sweepTimer, s.now, s.cfg.OffsetsRetentionCheck)
 }

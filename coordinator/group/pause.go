@@ -25,6 +25,7 @@ func (e Editor) storeStarts(id string, starts []Target, pauses Pauses, topics To
 // endPauses resumes the partitions whose pause has reached its time limit.
 func (c *control) endPauses(s *State) {
 	if c.Pauses.anyHasEnded(s.now) {
+		s.addAutomaticResume(c.group.id, c.Pauses)
 		c.Pauses = c.Pauses.withoutEnded(s.now)
 		c.requestReassignment()
 		c.markChanged(s)

@@ -14,7 +14,7 @@ type CommitHistory struct {
 	Now     time.Time      `json:"now"`
 	Commits []group.Commit `json:"commits"`          // newest first
 	More    int            `json:"more"`             // number of older commits omitted
-	Events  []group.Event  `json:"events,omitempty"` // seeks, pauses and resumes, newest first
+	Events  []group.Event  `json:"events,omitempty"` // newest first
 
 	// Upstream is set if the upstream cluster now keeps the group's offsets, so that recent commits may be missing.
 	Upstream bool `json:"offsets_upstream,omitempty"`

@@ -39,6 +39,40 @@ func (r *Report) isPaused() bool {
 	return lag.PausesUnknownTopic(r.Control.Pauses, slices.Compact(topics))
 }
 
+// DescribePauses returns a line for each pause in force, with its author. An author's words are not the sidecars' advice,
+// so they are in no sentence of the explanation.
+func (r *Report) DescribePauses() (lines []string) {
+	var names []string
+	pauses := r.control().Pauses
+	for i, rule := range pauses {
+		isResumedInParts := rule.Partition == group.AllPartitions && !r.isPaused()
+		if rule.Resumed || isResumedInParts {
+			continue
+		}
+		names = append(names, TargetName(rule.Topic, rule.Partition))
+		if continuesCommand(pauses, i) {
+			continue
+		}
+
+		line := phrase.ShortList(names, ", ") + " at " + phrase.ExactTime(rule.Since)
+		author := group.AuthorOf(rule, r.Events)
+		if author.User != "" {
+			line += " by " + author.User
+		}
+		if author.Reason != "" {
+			line += ": " + author.Reason
+		}
+		lines = append(lines, line)
+		names = nil
+	}
+	return lines
+}
+
+// continuesCommand reports whether one command has made rule i and the next.
+func continuesCommand(pauses group.Pauses, i int) bool {
+	return i+1 < len(pauses) && pauses[i+1].Since.Equal(pauses[i].Since) && pauses[i+1].Resumed == pauses[i].Resumed
+}
+
 // SkipWarning says what can happen in paused partitions that have no offset.
 func SkipWarning(partitions string) string {
 	return "the group has no offset in " + partitions +
@@ -97,8 +131,8 @@ func (r *Report) checkPauses(p *problems) {
 	pauses := r.Control.Pauses
 	for i, rule := range pauses {
 		names = append(names, TargetName(rule.Topic, rule.Partition))
-		if i+1 < len(pauses) && pauses[i+1].Since.Equal(rule.Since) && pauses[i+1].Resumed == rule.Resumed {
-			continue // one command has named both
+		if continuesCommand(pauses, i) {
+			continue
 		}
 		what := phrase.ShortList(names, ", ")
 		if names = nil; rule.Resumed {

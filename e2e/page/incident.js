@@ -28,6 +28,9 @@ async function follow(browser, viewport) {
   await page.click('.peek button')
   result.record = await page.textContent('.records li')
   result.injected = await count('.records img')
+  await page.click('.records :text("More records")')
+  await page.waitForSelector('.records :text("More records")', { state: 'detached' })
+  result.offsets = await texts('.records li b code')
   await page.locator('.peek button').nth(1).click()
   await page.waitForSelector('.records :text("the broker is down")')
 

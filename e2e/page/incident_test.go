@@ -51,26 +51,27 @@ func TestCrashLoopLeadsToTheRecord(t *testing.T) {
 	var peeks atomic.Int32
 	incident := func(p *admin.Probe) {
 		p.Group = func(context.Context, string) (*report.Report, error) { return r, nil }
-		p.Peek = func(_ context.Context, id, name string, partition int32) (any, error) {
+		p.Peek = func(_ context.Context, id, name string, partition int32, offset int64) (any, error) {
 			if peeks.Add(1); id != r.Group || name != topic || partition != 5 {
 				return nil, errors.New("the broker is down")
 			}
+			offset = max(offset, 198)
 			type object = map[string]any
-			return object{"records": []object{{
-				"offset": 198, "key": markup, "value": markup, "headers": []object{{"key": markup, "value": markup}},
+			return object{"next": offset + 1, "end": 200, "records": []object{{
+				"offset": offset, "key": markup, "value": markup, "headers": []object{{"key": markup, "value": markup}},
 			}}}, nil
 		}
 	}
 	var all []struct {
-		Row, Events, Commands                                          []string
+		Row, Events, Commands, Offsets                                 []string
 		Verdict, Copied, Record, ACLCommand                            string
 		BelowFold, Crashes, BrokenWords, Buttons, Injected, ACLButtons int
 	}
 	groups := func() *report.List { return list }
 	withACLs := strings.Replace(overview, `"peek_allowed": true`, `"peek_allowed": false`, 1)
 	browse(t, &all, "incident.js", serve(t, overview, groups, incident), serve(t, withACLs, groups, incident))
-	if n := peeks.Load(); n != 4 {
-		t.Errorf("records were requested %d times for 4 clicks", n)
+	if n := peeks.Load(); n != 6 {
+		t.Errorf("records were requested %d times for 6 clicks", n)
 	}
 	row := []string{"crashing", "Crash loop on orders-2 ", "Lag went from 0 to 900", "–", "–", "0.25/s", "1.2K/s", "12"}
 	peek := `offset-sidecar groups peek 'it'\''s mine' --topic ` + topic + ":5"
@@ -82,11 +83,36 @@ func TestCrashLoopLeadsToTheRecord(t *testing.T) {
 			"crashes":      s.Crashes == 32,
 			"commands":     slices.Equal(s.Commands, commands) && s.Copied == commands[0] && s.BrokenWords == 0,
 			"records":      s.Buttons == 3 && strings.Count(s.Record, markup) == 4 && s.Injected == 0,
+			"paging":       slices.Equal(s.Offsets, []string{"198", "199"}),
 			"client ACLs":  s.ACLButtons == 0 && s.ACLCommand == peek,
 		} {
 			if !ok {
 				t.Errorf("%s: %+v", what, s)
 			}
 		}
+	}
+}
+
+func TestPauseShowsItsAuthorAsText(t *testing.T) {
+	const reason = `<img src="data:,"> 'offset-sidecar groups delete g'`
+	now := time.Now()
+	list, r := crashLoop(now)
+	r.Control = &group.Control{Pauses: group.Pauses{{Topic: "orders", Partition: 2}}}
+	r.Events = []group.Event{{
+		Action: group.PauseAction, At: now.Add(-5 * time.Minute), Author: group.Author{User: "oncall", Reason: reason},
+		Targets: []group.Target{{Topic: "orders", Partition: 2}},
+	}}
+	paused := func(p *admin.Probe) {
+		p.Group = func(context.Context, string) (*report.Report, error) { return r, nil }
+	}
+
+	var seen struct {
+		Note, Marker string
+		Elements     int
+	}
+	browse(t, &seen, "author.js", serve(t, overview, func() *report.List { return list }, paused))
+	const want = "orders-2 by oncall: " + reason
+	if !strings.HasSuffix(seen.Note, want) || !strings.HasSuffix(seen.Marker, want) || seen.Elements > 0 {
+		t.Errorf("got %+v, want the plain text %q in both", seen, want)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -46,6 +47,13 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 		return
 	}
 
+	// A report needs no description, and its group may no longer exist.
+	if err == nil && cmd != nil && cmd.Action.IsReport() {
+		resp.Resources[0].ErrorMessage = new("{}")
+		rt.loop.Confirm(now, r, reply)
+		return
+	}
+
 	described, exists := rt.state().Describe(id, rt.config.Topics)
 	if err == nil && !exists {
 		err = errUnusedGroup
@@ -75,10 +83,20 @@ func (rt *Router) runCommand(now time.Time, by *group.Client, req *kmsg.Incremen
 	var err error
 	rt.loop.Edit(now, func(editor group.Editor) { err = editor.Run(id, cmd, rt.config.Topics, req.ValidateOnly) })
 	if err == nil && !req.ValidateOnly {
-		rt.logger.Info("operator command accepted", "group", id, "action", cmd.Action, "targets", len(cmd.Targets),
-			"client", by.ID, "host", by.Host)
+		rt.logCommand(now, id, by, cmd)
 	}
 	return err
+}
+
+// logCommand logs an accepted command, and emits its span whatever the sampler says.
+func (rt *Router) logCommand(now time.Time, id string, by *group.Client, cmd *group.Command) {
+	span := rt.tracer.StartRoot(tracing.SpanGroupChange, now, true)
+	defer span.End()
+	span.Set(tracing.AttrGroup.String(id), tracing.AttrAction.String(string(cmd.Action)),
+		tracing.AttrUser.String(cmd.User), tracing.AttrReason.String(cmd.Reason))
+
+	span.Logger(rt.logger).Info("operator command accepted", "group", id, "action", cmd.Action,
+		"targets", len(cmd.Targets), "user", cmd.User, "reason", cmd.Reason, "client", by.ID, "host", by.Host)
 }
 
 // controlErrorCode returns the code by which the CLI tells an unused group and an ongoing import from other refusals.
@@ -100,6 +118,7 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	result := &reply.Response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
 	described.AppliesRemoval = true
 	described.AppliesStarts = true
+	described.RecordsAuthor = true
 
 	// The offsets and pauses are copied upstream without delay, and the description shows how far that has got.
 	rt.loop.Update(func(now time.Time, m *ownership.Machine) {
@@ -147,6 +166,9 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) err
 	owner := rt.loop.Machine().Owner(id)
 	exists := rt.state().Info(id).Exists
 	switch {
+	case cmd.Action.IsReport():
+		// The change has been made.
+		return nil
 	case cmd.Action == group.ResumeAction && exists:
 		// Nothing may keep an operator from lifting a pause.
 		return nil

@@ -62,6 +62,7 @@ type Config struct {
 	Upstream  api.Upstream // if nil, all groups are local
 	Logger    *slog.Logger
 	Metrics   *tracing.Metrics
+	Tracer    *tracing.Tracer
 	// AllowsControl and AddPods are those of coordinator.Config.
 	AllowsControl func() bool
 	AddPods       func(*group.Description)
@@ -76,6 +77,7 @@ type Router struct {
 	upstream      api.Upstream
 	logger        *slog.Logger
 	metrics       *tracing.Metrics
+	tracer        *tracing.Tracer
 	allowsControl func() bool
 	addPods       func(*group.Description)
 	routing       ownership.Request // reused, so that routing a request does not allocate
@@ -108,6 +110,7 @@ func New(c Config) *Router {
 		upstream:      c.Upstream,
 		logger:        c.Logger,
 		metrics:       c.Metrics,
+		tracer:        c.Tracer,
 		allowsControl: c.AllowsControl,
 		addPods:       c.AddPods,
 	}

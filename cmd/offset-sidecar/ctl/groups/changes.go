@@ -5,10 +5,13 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"text/tabwriter"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -113,6 +116,7 @@ func (k *kafkaClient) executePlan(
 
 	before := undoPoint()
 	done, err = k.commit(ctx, changes, byGroup(wanted), skips, c.Progress("groups committed"))
+	k.recordResets(ctx, c, done)
 
 	writeChanges(c.Stdout, done)
 	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
@@ -122,6 +126,20 @@ func (k *kafkaClient) executePlan(
 		return done, fmt.Errorf("stopped after %d of %s: %w", len(done), phrase.Quantity(len(changes), "offset"), err)
 	}
 	return done, nil
+}
+
+// recordResets adds an event to each group whose offsets were changed.
+func (k *kafkaClient) recordResets(ctx context.Context, c *subcommand.Invocation, done []change) {
+	groups := byGroup(newPositions(done))
+	var resets []audit.Change
+	for _, id := range slices.Sorted(maps.Keys(groups)) {
+		reset := audit.Change{Group: id}
+		for _, p := range groups[id] {
+			reset.Targets = append(reset.Targets, group.Target{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset})
+		}
+		resets = append(resets, reset)
+	}
+	audit.Record(ctx, c, k.Kafka, group.ResetAction, resets...)
 }
 
 // printPlan prints what would change. That includes the blocked changes, for which the user may stop the consumers.

@@ -3,6 +3,7 @@ package groups
 import (
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -42,7 +43,7 @@ func inspectCommands(p *subcommand.Program) []*cli.Command {
 				"2m if Kafka's history is unavailable")),
 		p.NewCommand("history GROUP",
 			"show a group's commit history, newest first",
-			groupsHistory, limitFlags(), since, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
+			groupsHistory, limitFlags(), since, eventsFlag, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
 		peekCommand(p),
 		rangeCommand(p),
 	}
@@ -56,13 +57,13 @@ func changeCommands(p *subcommand.Program) []*cli.Command {
 		withPartialSuccessHelp(p.NewCommand("undo GROUP",
 			"restore a group's offsets as of an earlier time (dry run without --execute)",
 			groupsUndo, limitFlags(), to("`TIME` to restore: "+phrase.TimeHelp),
-			sourceFlag, addressFlags(), subcommand.ExecuteFlag, liveFlags())),
+			sourceFlag, addressFlags(), audit.Flags(), liveFlags())),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP",
 			"reset a group's offsets in each --topic, or in --all-topics (dry run without --execute)",
 			groupsSeek, topicFlags("reset", ""), to("target: an `OFFSET`, earliest (or start), latest (or end), "+
 				"+N or -N from the current offset, "+
 				"or the first record at or after a time: "+phrase.TimeHelp),
-			saveFlag, addressFlags(), subcommand.ExecuteFlag, liveFlags())),
+			saveFlag, addressFlags(), audit.Flags(), liveFlags())),
 		p.NewCommand("pause GROUP",
 			"stop a running group from consuming all or some partitions (dry run without --execute)",
 			groupsPause(group.PauseAction), pauseFlags(), untilFlag),
@@ -71,10 +72,10 @@ func changeCommands(p *subcommand.Program) []*cli.Command {
 			groupsPause(group.ResumeAction), pauseFlags()),
 		withPartialSuccessHelp(p.NewCommand("clone FROM TO",
 			"copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
-			groupsClone, addressFlags(), subcommand.ExecuteFlag, waitFlag)),
+			groupsClone, addressFlags(), audit.Flags(), waitFlag)),
 		p.NewCommand("delete GROUP",
 			"delete a group and its offsets (dry run without --execute)",
-			groupsDelete, addressFlags(), subcommand.ExecuteFlag, waitFlag),
+			groupsDelete, addressFlags(), audit.Flags(), waitFlag),
 	}
 }
 
@@ -113,7 +114,7 @@ func transferCommands(p *subcommand.Program) []*cli.Command {
 		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
 			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
 			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat},
-			addressFlags(), subcommand.ExecuteFlag, liveFlags())),
+			addressFlags(), audit.Flags(), liveFlags())),
 	}
 }
 

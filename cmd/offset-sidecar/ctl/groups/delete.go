@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -39,6 +41,7 @@ func groupsDelete(c *subcommand.Invocation) error {
 	if err := kafka.deleteAndVerify(ctx, name); err != nil {
 		return err
 	}
+	audit.Record(ctx, c, kafka.Kafka, group.DeleteAction, audit.Change{Group: name})
 	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
 	if len(changes) == 0 {
 		return nil

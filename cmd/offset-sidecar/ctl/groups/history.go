@@ -36,6 +36,10 @@ func groupsHistory(c *subcommand.Invocation) error {
 		}
 	}
 
+	if c.Bool("events") {
+		return showEvents(c, &q, since.Truncate(time.Millisecond))
+	}
+
 	// Show passes the history through JSON, which drops fields that the table needs. So the original is kept too.
 	var found *sourcedHistory
 	fetch := func() (remote.Response, error) {

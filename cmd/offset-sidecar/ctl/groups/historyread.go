@@ -114,6 +114,7 @@ func (r *historyReader) kafkaOnly(ctx context.Context, localErr error) (*sourced
 // If Kafka's history cannot be read, it only warns.
 func (r *historyReader) complete(ctx context.Context, local *lag.CommitHistory) (*sourcedHistory, error) {
 	localStart := startOf(local)
+	local.HideBackdated()
 	local.Filter(r.since, r.query.topics...)
 
 	// An import stands for commits that went directly to Kafka.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -149,6 +150,7 @@ func planLiveSeek(
 	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, id string, targets []group.Target,
 ) (*liveSeek, error) {
 	cmd := group.Command{
+		Author:         audit.Author(c),
 		ID:             rand.Text(),
 		Action:         group.SeekAction,
 		Targets:        targets,
@@ -161,6 +163,7 @@ func planLiveSeek(
 	if err != nil {
 		return nil, err
 	}
+	audit.WarnUnlessRecorded(c, state)
 
 	committed, err := kafka.CommittedOffsets(ctx, id)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -18,7 +19,7 @@ import (
 )
 
 func pauseFlags() []cli.Flag {
-	return slices.Concat(addressFlags(), subcommand.ExecuteFlag, limitFlags(), []cli.Flag{
+	return slices.Concat(addressFlags(), audit.Flags(), limitFlags(), []cli.Flag{
 		&cli.DurationFlag{
 			Name: "release-timeout", DefaultText: "15s, for stalled members only",
 			Usage: "remove any member that keeps the command waiting for `TIME`",
@@ -92,7 +93,7 @@ func parsePauseCommand(c *subcommand.Invocation, action group.Action) (group.Com
 		wholeGroup := group.Target{Partition: group.AllPartitions}
 		targets = selection{wholeGroup}
 	}
-	cmd := group.Command{ID: rand.Text(), Action: action, Targets: targets}
+	cmd := group.Command{Author: audit.Author(c), ID: rand.Text(), Action: action, Targets: targets}
 
 	if c.IsSet("until") {
 		cmd.Until, err = phrase.ParseFutureTime(c.String("until"), time.Now())
@@ -132,6 +133,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		return false, err
 	}
 
+	audit.WarnUnlessRecorded(p.invocation, d)
 	p.before = d.Control.Pauses
 	p.addStalled(d)
 	if p.cmd.Action == group.ResumeAction {

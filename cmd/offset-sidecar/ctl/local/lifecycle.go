@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/migrate"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
@@ -44,7 +45,7 @@ func Shutdown(p *subcommand.Program) *cli.Command {
 func Handover(p *subcommand.Program) *cli.Command {
 	c := p.NewCommand("handover [GROUP…]",
 		"make the local sidecar step down; with GROUP, migrate groups to the upstream cluster",
-		handover, subcommand.Flags("run", "admin"), subcommand.ExecuteFlag, remote.BootstrapFlag)
+		handover, subcommand.Flags("run", "admin"), audit.Flags(), remote.BootstrapFlag)
 	c.Description = "Without GROUP, the local sidecar steps down: it gives up its leadership and its vote " +
 		"until it restarts,\n" +
 		"but keeps serving its clients. Use this in a preStop hook.\n\n" +

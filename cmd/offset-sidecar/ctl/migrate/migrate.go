@@ -9,11 +9,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -71,6 +73,9 @@ func To(c *subcommand.Invocation, to string) error {
 	if len(m.groups) > 0 {
 		m.update(kafka.RequestOwners(ctx, to, m.groups, !c.Bool("execute")))
 	}
+	if c.Bool("execute") {
+		m.record(ctx)
+	}
 	if to == remote.OwnerUpstream { // only now, so that a hanging broker cannot delay cancelling an adoption
 		notices = m.findUnusedGroups(ctx)
 	}
@@ -101,6 +106,20 @@ func (m *migration) update(owners map[string]string, refused error) {
 		_, accepted := owners[id]
 		return !accepted
 	})
+}
+
+// record adds an event to each group whose migration has been accepted.
+func (m *migration) record(ctx context.Context) {
+	action := group.HandoverAction
+	if m.to == remote.OwnerSidecars {
+		action = group.AdoptAction
+	}
+
+	var changes []audit.Change
+	for _, id := range m.groups {
+		changes = append(changes, audit.Change{Group: id})
+	}
+	audit.Record(ctx, m.c, m.kafka, action, changes...)
 }
 
 // waitsForMembers reports whether a group's migration is held up by members, rather than by the upstream cluster.

@@ -1,0 +1,156 @@
+package audit
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"os/user"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+)
+
+const (
+	recordTimeout = 5 * time.Second
+	// maxTargets keeps one event from displacing a group's others.
+	maxTargets = 100
+)
+
+var errUnsupported = errors.New("only sidecars newer than 0.6.0 can store it")
+
+// Flags returns --execute, --reason and --user.
+func Flags() []cli.Flag {
+	return slices.Concat(subcommand.ExecuteFlag, []cli.Flag{
+		&cli.StringFlag{
+			Name: "reason", Action: checkFlag("reason"),
+			Usage: fmt.Sprintf("record `TEXT` (up to %d bytes) as the reason for the change", group.MaxAuthorBytes),
+		},
+		&cli.StringFlag{
+			Name: "user", Action: checkFlag("user"),
+			Usage: "record `NAME` as who made the change", DefaultText: "your login name",
+		},
+	})
+}
+
+func checkFlag(name string) func(*cli.Context, string) error {
+	return func(_ *cli.Context, text string) error {
+		if err := checkText(text); err != nil {
+			return exit.UsageError(fmt.Errorf("--%s: %w", name, err))
+		}
+		return nil
+	}
+}
+
+func checkText(text string) error {
+	switch {
+	case len(text) > group.MaxAuthorBytes:
+		return fmt.Errorf("it has %d bytes; shorten it to %d", len(text), group.MaxAuthorBytes)
+	case !utf8.ValidString(text):
+		return errors.New("it is not UTF-8; check your terminal's encoding")
+	}
+	return nil
+}
+
+// Author returns who runs a subcommand, and why.
+func Author(c *subcommand.Invocation) group.Author {
+	return group.Author{User: cmp.Or(c.String("user"), loginName()), Reason: c.String("reason")}
+}
+
+func loginName() string {
+	names := []string{os.Getenv("SUDO_USER"), os.Getenv("USER")}
+	if current, err := user.Current(); err == nil {
+		names = append(names, current.Username)
+	}
+
+	for _, name := range names {
+		if name != "" && checkText(name) == nil {
+			return name
+		}
+	}
+	return fmt.Sprint("uid ", os.Getuid())
+}
+
+// Change is what a subcommand has done to one group. Without targets, it concerns the whole group.
+type Change struct {
+	Group   string
+	Targets []group.Target
+}
+
+// Record reports changes that have been made, and gives up at the first failure.
+func Record(ctx context.Context, c *subcommand.Invocation, kafka *remote.Kafka, action group.Action, changes ...Change) {
+	if len(changes) > 0 && kafka.ProbeForBroker(ctx) {
+		warn(c, errUnsupported)
+		return
+	}
+
+	author := Author(c)
+	for _, change := range changes {
+		cmd := &group.Command{ID: rand.Text(), Action: action, Targets: summarize(change.Targets), Author: author}
+		if err := send(ctx, kafka, change.Group, cmd); err != nil {
+			warn(c, err)
+			return
+		}
+	}
+}
+
+// WarnUnlessRecorded warns if the sidecars that described a group would drop the reason of a seek, pause or resume.
+func WarnUnlessRecorded(c *subcommand.Invocation, d *group.Description) {
+	if !d.RecordsAuthor {
+		warn(c, errUnsupported)
+	}
+}
+
+func warn(c *subcommand.Invocation, err error) {
+	if c.String("reason") != "" {
+		phrase.Fprintf(c.Stderr, "warning: --reason is not recorded: %v\n", err)
+	}
+}
+
+// summarize replaces many partitions by their topics, and many topics by the whole group.
+func summarize(targets []group.Target) []group.Target {
+	if len(targets) > maxTargets {
+		var topics []group.Target
+		for _, t := range targets {
+			topics = append(topics, group.Target{Topic: t.Topic, Partition: group.AllPartitions})
+		}
+		targets = slices.Compact(topics)
+	}
+
+	if len(targets) == 0 || len(targets) > maxTargets {
+		return []group.Target{{Partition: group.AllPartitions}}
+	}
+	return targets
+}
+
+func send(ctx context.Context, kafka *remote.Kafka, id string, cmd *group.Command) error {
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+
+	response, err := kafka.Raw.AskSeed(ctx, command.ControlRequest(id, cmd, false))
+	if err != nil {
+		return err
+	}
+	for _, result := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
+		code := kerr.ErrorForCode(result.ErrorCode)
+		switch {
+		case code == nil && result.ErrorMessage != nil:
+			return nil
+		case kerr.IsRetriable(code), code == kerr.GroupAuthorizationFailed, code == kerr.TopicAuthorizationFailed:
+			return code
+		}
+	}
+	return errUnsupported
+}

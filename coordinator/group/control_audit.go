@@ -1,0 +1,95 @@
+package group
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+)
+
+// An event says who changed a group, and why. Seeks, pauses and resumes get theirs when they are executed. Other changes
+// are made with other requests, and the CLI reports them afterward.
+
+const (
+	// MaxAuthorBytes limits a user's name, and a reason.
+	MaxAuthorBytes = 200
+
+	// keepOrphanedEventsFor is how long a group that does not exist keeps its events: as long as its commit history.
+	keepOrphanedEventsFor = 24 * time.Hour
+	// maxGroupsWithEvents is the number from which groups that do not exist get no events. Anyone can invent their names.
+	maxGroupsWithEvents = 10_000
+)
+
+// Author is who made a change, and why. Both are what the client has declared.
+type Author struct {
+	User   string `json:"user,omitempty"`
+	Reason string `json:"reason,omitempty"`
+}
+
+func (a Author) isValid() bool {
+	return len(a.User) <= MaxAuthorBytes && len(a.Reason) <= MaxAuthorBytes
+}
+
+// IsReport reports whether a command with this action only records a change that has been made.
+func (a Action) IsReport() bool {
+	return a == ResetAction || a == DeleteAction || a == AdoptAction || a == HandoverAction
+}
+
+// report adds the event of a command whose action IsReport. The group need not exist.
+func (s *State) report(id string, cmd *Command, dryRun bool) error {
+	if cmd.isMalformed(0) || len(id) > maxStringBytes || len(encodeJSON(cmd)) > maxPauseBytes {
+		return malformedCommand
+	}
+
+	events := DecodeEvents(s.Lookup(EventsRecord, id))
+	isKnown := len(events) > 0 || s.Info(id).Exists
+	if !isKnown && len(s.table(EventsRecord)) >= maxGroupsWithEvents {
+		return &Problem{Cause: "too many groups have events", Hint: "those of deleted groups expire after a day"}
+	}
+
+	if !dryRun && indexOfEvent(events, cmd.ID) < 0 {
+		s.addEvent(id, events, cmd)
+	}
+	return nil
+}
+
+// addAutomaticResume records the end of the pauses whose time is up.
+func (s *State) addAutomaticResume(id string, pauses Pauses) {
+	event := Event{Action: ResumeAction, At: s.now.Truncate(time.Millisecond), Automatic: true}
+	for _, rule := range pauses {
+		if rule.hasEnded(s.now) {
+			event.ID = fmt.Sprint(ResumeAction, "-", rule.Until.UnixMilli())
+			event.Targets = append(event.Targets, Target{Topic: rule.Topic, Partition: rule.Partition})
+		}
+	}
+
+	// A failover can keep the event, and lose the end of the pause.
+	events := DecodeEvents(s.Lookup(EventsRecord, id))
+	if indexOfEvent(events, event.ID) < 0 {
+		s.putEvents(id, append(events, event))
+	}
+}
+
+// expireOrphanedEvents deletes the events of groups that do not exist, once the newest is old.
+func (s *State) expireOrphanedEvents() {
+	for _, id := range slices.Sorted(maps.Keys(s.table(EventsRecord))) {
+		if s.Info(id).Exists || len(s.effects.Records) >= maxSweepRecords {
+			continue
+		}
+		events := DecodeEvents(s.Lookup(EventsRecord, id))
+		if len(events) == 0 || s.now.Sub(events[len(events)-1].At) >= keepOrphanedEventsFor {
+			Editor{s}.Put(EventsRecord, id, nil)
+		}
+	}
+}
+
+// AuthorOf returns the author of a pause, given its group's events, oldest first. It is empty if that is unknown.
+func AuthorOf(rule Pause, events []Event) Author {
+	target := Target{Topic: rule.Topic, Partition: rule.Partition}
+	for _, event := range slices.Backward(events) {
+		if event.Action == PauseAction && slices.Contains(event.Targets, target) {
+			return event.Author
+		}
+	}
+	return Author{}
+}
