@@ -48,6 +48,8 @@
 //   - The sidecars' __consumer_offsets, for the part of a request that refers to it (topic.go). The rest of the
 //     request follows its normal route.
 //
+// In a backfill worker, a [Filter] first sees some requests, and rewrites every Fetch and its response (filter.go).
+//
 // Most routes depend only on the header. The others have an inspect function, which sees the body and whether the
 // sender is a client or a sidecar.
 //

@@ -43,6 +43,9 @@ func TestApplicationThatSeeksFails(t *testing.T) {
 	s := simpleScene(t)
 	s.expect(s.start(s.app("seeks-to-end")), 1, "skipped from offset 20 to 300")
 	s.expect(s.start(s.app("seeks-to-start")), 1, "at offset 0, but its range starts at 20")
+
+	s.addRange(0, 120, 300)
+	s.expect(s.start(s.app("jumps-to-end")), 1, "it seeks by itself")
 }
 
 func TestApplicationThatNeverConnectsIsStartedOnce(t *testing.T) {

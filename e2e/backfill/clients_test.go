@@ -65,7 +65,7 @@ func TestEveryClientProcessesExactlyTheFile(t *testing.T) {
 func TestEveryClientKeepsToTheRate(t *testing.T) {
 	const count, rate = 250, 25
 	s := newScene(t, rig.SharedLiveKafka(t), 1)
-	s.produce(0, values(count))
+	s.produce(0, values(count+batchSize))
 	s.addRange(0, 0, count)
 
 	forEachClient(s, func(s *scene, app *exec.Cmd) {

@@ -10,6 +10,8 @@
 // minutes and run only with -only: rest, sizing, memory, starved, keys, mirrored, copies, groups, readers, consumers,
 // seek, commands, failover, tls and tuning. Of these, memory and starved need root, for control groups. With -against,
 // tls includes the other binary.
+//
+// With -only, backlog measures Kafka alone on the load that backfill measures with workers.
 package main
 
 import (
@@ -60,6 +62,8 @@ var parts = []struct {
 	{"readers", (*bench).readers, true},
 	{"consumers", (*bench).consumers, true},
 	{"seek", (*bench).seek, true},
+	{"backlog", (*bench).backlog, true},
+	{"backfill", (*bench).backfill, true},
 	{"commands", (*bench).commands, true},
 	{"failover", (*bench).failover, true},
 	{"tls", (*bench).tls, true},

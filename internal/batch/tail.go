@@ -81,7 +81,7 @@ func (d *Decoder) Tail(
 // LastOffset returns the offset of b's last record that is at or after from, and before stop. If b cannot be decoded,
 // it assumes a record at each offset.
 func (d *Decoder) LastOffset(b Batch, from, stop int64) (last int64, found bool) {
-	if !b.IsContiguous() {
+	if !b.IsContiguous() && from <= b.Last {
 		if records, err := d.Records(b, from); err == nil {
 			for _, r := range slices.Backward(records) {
 				if r.Offset < stop {

@@ -79,7 +79,7 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 	began := time.Now()
 	l.loop(ctx)
 	if l.doneParts < len(p.parts) {
-		return fmt.Errorf("%w\nNot done: %d of %s, with %s. Run the same command again to continue with them", l.problem,
+		return fmt.Errorf("%w\nNot done: %d of %s, with %s. The next run continues with those", l.problem,
 			len(p.parts)-l.doneParts, phrase.Quantity(len(p.parts), "part"), records(p.remaining.Count()-l.doneRecords))
 	}
 	fmt.Fprintf(c.Stdout, "Done: %s delivered and committed in %s.\n",

@@ -6,33 +6,38 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
 )
 
-// ledgerNote marks a range file as a ledger. Taking any other for one would skip its records.
-const ledgerNote = "Finished by 'offset-sidecar backfill'. Delete this file to process these ranges again."
+// ledgerNote starts the note of a ledger. Taking any other range file for one would skip its records.
+const ledgerNote = "Finished by 'offset-sidecar backfill'. Delete this file to process these ranges again. Source: "
 
 // ledger is the list of finished ranges, in the format of a range file.
 type ledger struct {
 	path  string
 	group string
+	note  string
 	done  rangefile.Ranges
 }
 
-// readLedger returns what has been finished for a group. The file need not exist.
-func readLedger(path, group string) (*ledger, error) {
-	l := &ledger{path: path, group: group}
+// readLedger returns what has been finished of a range file. The ledger need not exist.
+//
+// A range file keeps its note when it is widened or edited. With another note it is a new request, for example after a
+// second fix to the application, so nothing of it is finished.
+func readLedger(path string, source rangefile.File) (*ledger, error) {
+	l := &ledger{path: path, group: source.Group, note: ledgerNote + source.Note}
 	file, err := rangefile.Read(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return nil, fmt.Errorf("cannot read the finished ranges; delete their file to start from the beginning: %w", err)
-	case file.Note != ledgerNote:
+	case !strings.HasPrefix(file.Note, ledgerNote):
 		return nil, fmt.Errorf("%s is not a list of finished ranges; choose another path with --done-file", path)
-	case file.Group == group:
+	case file.Group == l.group && file.Note == l.note:
 		l.done = file.Ranges
 	}
 	return l, nil
@@ -46,7 +51,7 @@ func (l *ledger) add(finished rangefile.Ranges) error {
 		})
 	})
 	l.done = kept.Union(finished)
-	return rangefile.Write(l.path, rangefile.File{Group: l.group, Note: ledgerNote, Ranges: l.done})
+	return rangefile.Write(l.path, rangefile.File{Group: l.group, Note: l.note, Ranges: l.done})
 }
 
 // lockLedger keeps a second launcher from doing the same work. It also shows early whether the ledger can be written.

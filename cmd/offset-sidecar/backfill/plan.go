@@ -36,7 +36,7 @@ type plan struct {
 
 func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, err error) {
 	p = &plan{request: r, group: file.Group, total: file.Ranges.Count()}
-	if p.ledger, err = readLedger(r.donePath, file.Group); err != nil {
+	if p.ledger, err = readLedger(r.donePath, file); err != nil {
 		return nil, exit.UsageError(err)
 	}
 

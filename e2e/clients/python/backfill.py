@@ -48,6 +48,8 @@ while True:
             continue
         process(record)
         count += 1
+        if habit == "jumps-to-end" and count == 10:
+            consumer.seek(TopicPartition(topic, record.partition(), OFFSET_END))
         if habit == "commits-own-offset":
             consumer.commit(offsets=[TopicPartition(topic, record.partition(), record.offset())], asynchronous=False)
         if habit == "commits-by-count" and count % 150 == 0:

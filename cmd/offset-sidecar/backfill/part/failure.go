@@ -73,18 +73,15 @@ func (m *Machine) joinFailure(described *group.Description) *Failure {
 		phrase.Group(m.group), limit, instead, bypassWarning)
 }
 
-// stallFailure explains what the part has been waiting for.
-func (m *Machine) stallFailure() *Failure {
-	var reason string
-	switch unfinished := m.firstUnfinished(); {
-	case unfinished != nil:
-		reason = unfinished.explainStall()
-	case m.phase == Revoking:
-		reason = "the application has committed everything, but has not revoked its partitions; it may hang on a record"
-	default:
-		reason = "the application or the upstream cluster has not responded since the last commit"
+// explainStall returns what the part is waiting for.
+func (m *Machine) explainStall() string {
+	if unfinished := m.firstUnfinished(); unfinished != nil {
+		return unfinished.explainStall()
 	}
-	return Failuref(Stalled, "no progress for --stall-timeout (%v): %s", m.options.StallTimeout, reason)
+	if m.phase == Revoking {
+		return "the application has committed everything, but has not revoked its partitions; it may hang on a record"
+	}
+	return "the application or the upstream cluster has not responded since the last commit"
 }
 
 func (c *cursor) explainStall() string {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -12,9 +13,8 @@ import (
 const (
 	// emptyDelay keeps a client that gets no records from fetching in a tight loop.
 	emptyDelay = 250 * time.Millisecond
-	// oneShortWait is how long a commit may rest on a range's last record before the next record is delivered too. An
-	// application that commits the offsets of records needs that to get past the last one.
-	oneShortWait = 10 * time.Second
+	// commitWait is how long an application may go without a commit before it is taken to need another record for one.
+	commitWait = 10 * time.Second
 )
 
 // Fetch is a Fetch request that awaits its response.
@@ -40,6 +40,7 @@ func (m *Machine) Fetch(now time.Time, req *kmsg.FetchRequest) *Fetch {
 		for _, p := range t.Partitions {
 			if c := m.cursorOf(t.Topic, t.TopicID, p.Partition); c != nil {
 				m.checkPosition(c, p.FetchOffset)
+				p.FetchOffset = c.skipHoles(p.FetchOffset)
 				if m.withholds(now, c, p.FetchOffset) {
 					fetch.withheld = append(fetch.withheld, c)
 					continue
@@ -70,7 +71,7 @@ func (m *Machine) checkPosition(c *cursor, offset int64) {
 	case offset < c.Start:
 		m.failf(Skipped, "the application fetched %s at offset %d, but its range starts at %d: "+
 			"an application that seeks by itself cannot be backfilled", c.name(), offset, c.Start)
-	case !isRepeat && offset < min(c.next, c.Stop) && offset > max(c.Start, c.lastCommit):
+	case !isRepeat && offset <= c.lastRecord && offset > max(c.Start, c.lastCommit):
 		m.warn("the application has repositioned among delivered records; that is normal after a pause or a retry, " +
 			"but if it seeks forward, it skips records")
 	}
@@ -81,16 +82,17 @@ func (m *Machine) withholds(now time.Time, c *cursor, offset int64) bool {
 	if !m.sawJoin || m.phase.IsFinal() || m.limiter.debt(now) > 0 {
 		return true
 	}
-	hasEverything := c.isDelivered && offset >= min(c.next, c.Stop)
+	hasEverything := c.isDelivered && offset >= min(c.next, c.limit)
 	return hasEverything && !m.readsOn(now, c, offset)
 }
 
-// readsOn reports whether the application needs the batch at an offset past its range, in order to commit the range.
+// readsOn reports whether the application needs the batch at an offset past its range, in order to commit the range. One
+// that commits the offsets of records needs one more record to get past the last.
 func (m *Machine) readsOn(now time.Time, c *cursor, offset int64) bool {
-	if !c.isDelivered || m.isFinished(c) {
+	if !c.isDelivered || c.limit < c.Stop || m.isFinished(c) {
 		return false
 	}
-	restsOnLastRecord := c.isOneShort() && now.Sub(c.committedAt) >= oneShortWait
+	restsOnLastRecord := c.isOneShort() && now.Sub(c.committedAt) >= commitWait
 	lacksNextRecord := !c.hasRecordAfter || offset < c.next
 	return m.options.ReadPastStop || (restsOnLastRecord && lacksNextRecord)
 }
@@ -137,41 +139,49 @@ func (m *Machine) checkLog(c *cursor, offset int64, p *kmsg.FetchResponseTopicPa
 	}
 }
 
-// deliverPartition drops the records after the range, and records the delivery of the others. It also drops a final
-// partial batch, from which kafka-go would read records.
+// deliverPartition drops the records after the range, and records the delivery of the others. It also drops partial
+// and empty batches at the end: kafka-go reads records from the former, and loses its position in the latter.
 func (m *Machine) deliverPartition(now time.Time, c *cursor, offset int64, p *kmsg.FetchResponseTopicPartition) {
 	if p.ErrorCode != 0 || m.phase.IsFinal() {
 		return
 	}
 	c.end = p.HighWatermark
 	c.lastStable = p.LastStableOffset
+	c.holdBackEnd()
+	if offset != c.hole.to {
+		c.hole = hole{offset, offset}
+	}
 
 	size := 0
+	kept := 0
 	var final []byte
 	for b := range batch.Split(p) {
 		first := max(offset, b.First)
 		if b.IsLegacy {
 			first = offset
 		}
-		if first >= c.Stop {
+		if first >= c.limit {
 			c.isDelivered = true
 		}
-		if b.Last >= c.Stop && !m.readsOn(now, c, first) {
+		if b.Last >= c.limit && !m.readsOn(now, c, first) {
 			final = m.deliverFinalBatch(now, c, b, first)
 			break
 		}
 
 		m.deliverBatch(now, c, b, first)
 		size += len(b.Bytes())
+		if b.Count() > 0 || b.IsLegacy {
+			kept = size
+		}
 		offset = max(offset, b.Last+1)
 	}
-	p.RecordBatches = append(p.RecordBatches[:size:size], final...)
+	p.RecordBatches = append(p.RecordBatches[:kept:kept], final...)
 }
 
 // deliverFinalBatch returns what the application gets of the first batch that ends after the range. The next record may
 // be one that crashes it, so the batch is cut if possible. It is never left empty, which kafka-go and kafkajs misread.
 func (m *Machine) deliverFinalBatch(now time.Time, c *cursor, b batch.Batch, first int64) []byte {
-	last, found := m.decoder.LastOffset(b, first, c.Stop)
+	last, found := m.decoder.LastOffset(b, first, c.limit)
 	if !found || b.IsAborted {
 		c.isDelivered = true
 		return nil
@@ -191,9 +201,11 @@ func (m *Machine) deliverBatch(now time.Time, c *cursor, b batch.Batch, first in
 	if !b.IsMarker && !b.IsAborted {
 		if last, found := m.decoder.LastOffset(b, first, c.Stop); found {
 			c.lastRecord = max(c.lastRecord, last)
+			c.hole.from = last + 1
 		}
-		if b.Last >= c.Stop && !c.hasRecordAfter {
-			_, c.hasRecordAfter = m.decoder.LastOffset(b, c.Stop, b.Last+1)
+		if last, found := m.decoder.LastOffset(b, max(first, c.Stop), b.Last+1); found {
+			c.hasRecordAfter = true
+			c.hole.from = last + 1
 		}
 		m.chargeBatch(now, b, first)
 	}
@@ -201,8 +213,9 @@ func (m *Machine) deliverBatch(now time.Time, c *cursor, b batch.Batch, first in
 	if b.Last >= c.next && !c.isDelivered {
 		m.progressAt = latest(now, m.limiter.paidAt)
 	}
+	c.hole.to = b.Last + 1
 	c.next = max(c.next, b.Last+1)
-	c.isDelivered = c.isDelivered || c.next >= c.Stop
+	c.isDelivered = c.isDelivered || c.next >= c.limit
 }
 
 func (m *Machine) chargeBatch(now time.Time, b batch.Batch, first int64) {
@@ -236,6 +249,10 @@ func addEmptyPartition(resp *kmsg.FetchResponse, c *cursor) {
 	p.Partition = c.Partition
 	p.HighWatermark = c.end
 	p.LastStableOffset = c.lastStable
+	if quirks.ExpectsRecordsBeforeEnd(resp) {
+		p.HighWatermark = c.lastFetch
+		p.LastStableOffset = c.lastFetch
+	}
 	p.RecordBatches = []byte{}
 	resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)
 }

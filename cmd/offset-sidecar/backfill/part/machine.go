@@ -13,6 +13,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
+const (
+	// maxDisconnection is how long an application may have no connection. kafka-go closes all of them in each rebalance.
+	// The limit only saves time: a member that has died cannot end the final wait.
+	maxDisconnection = 15 * time.Second
+	// stallWarning is the time without progress after which the user is told why.
+	stallWarning = time.Minute
+)
+
 // Options are the user's choices for a part.
 type Options struct {
 	Rate             int // records per second; 0 means no limit
@@ -69,13 +77,15 @@ type Machine struct {
 	waitUntil  time.Time // when the final wait ends
 	progressAt time.Time // when the stall timeout starts, which is ahead during a wait of our own
 	verifiedAt time.Time // when the topics last had their ids
+	sawStall   bool
 	sawOutage  bool
 
-	connections  int
-	members      []string // in the latest snapshot
-	otherGroups  map[string]bool
-	sawJoin      bool
-	hasDelivered bool
+	connections    int
+	disconnectedAt time.Time // when a connection last closed
+	members        []string  // in the latest snapshot
+	otherGroups    map[string]bool
+	sawJoin        bool
+	hasDelivered   bool
 }
 
 // New returns the Machine for some ranges, at most one per partition. They must have the topics' ids, if the brokers do.
@@ -105,7 +115,7 @@ func (m *Machine) Progress() Progress {
 	for _, c := range m.cursors {
 		delivered := c.next
 		if c.isDelivered {
-			delivered = c.Stop
+			delivered = c.limit
 		}
 		committed := min(max(c.committed, c.Start), delivered)
 		if m.isFinished(c) {
@@ -147,7 +157,7 @@ func (m *Machine) Started(now time.Time) {
 // Exited records that the application has exited. status is how, as in "exit status 1".
 func (m *Machine) Exited(status string) {
 	if m.sawJoin {
-		m.failf(Interrupted, "the application exited (%s)", status)
+		m.failf(Interrupted, "the application exited (%s), with %s", status, m.describePosition())
 		return
 	}
 	m.failf(Interrupted, "the application exited (%s) before it joined group %s through the worker. %s",
@@ -158,11 +168,9 @@ func (m *Machine) Exited(status string) {
 func (m *Machine) Connected() { m.connections++ }
 
 // Disconnected records the end of a client connection.
-func (m *Machine) Disconnected() {
+func (m *Machine) Disconnected(now time.Time) {
 	m.connections--
-	if m.connections == 0 {
-		m.loseMember("the application exited or lost its last connection")
-	}
+	m.disconnectedAt = now
 }
 
 // loseMember fails the part if a member may have taken records with it that it has committed but not processed.
@@ -197,12 +205,18 @@ func (m *Machine) TopicsChecked(began time.Time, err error) {
 func (m *Machine) Observe(now time.Time, described *group.Description) {
 	m.observeOffsets(now, described)
 	m.observeMembers(described)
+	if m.connections == 0 && now.Sub(m.disconnectedAt) >= maxDisconnection {
+		m.loseMember("the application has disconnected")
+	}
 
 	switch m.phase {
 	case Joining:
 		m.awaitJoin(now, described)
 		return
 	case Reading:
+		for _, c := range m.cursors {
+			c.releaseEnd(now.Sub(m.progressAt))
+		}
 		if m.firstUnfinished() == nil {
 			m.phase = Revoking
 			m.finishedAt = now
@@ -217,9 +231,16 @@ func (m *Machine) Observe(now time.Time, described *group.Description) {
 	case Waiting:
 		m.awaitEnd(described)
 	}
+	m.checkStall(now.Sub(m.progressAt))
+}
 
-	if now.Sub(m.progressAt) >= m.options.StallTimeout {
-		m.Fail(m.stallFailure())
+func (m *Machine) checkStall(stalledFor time.Duration) {
+	switch {
+	case stalledFor >= m.options.StallTimeout:
+		m.failf(Stalled, "no progress for --stall-timeout (%v): %s", m.options.StallTimeout, m.explainStall())
+	case stalledFor >= stallWarning && !m.sawStall:
+		m.sawStall = true
+		m.warn(fmt.Sprintf("no progress for %v: %s", stallWarning, m.explainStall()))
 	}
 }
 

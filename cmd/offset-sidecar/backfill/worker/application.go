@@ -66,6 +66,12 @@ func (app *application) stop(logger *slog.Logger, within time.Duration) {
 		}
 		time.Sleep(observeInterval)
 	}
+
+	// Shells and Java report the signal in their exit code.
+	const terminated = 128 + int(syscall.SIGTERM)
+	if code := app.ProcessState.ExitCode(); code > 0 && code != terminated {
+		logger.Warn("command exited with an error", "code", code)
+	}
 }
 
 func (app *application) signal(sig syscall.Signal) error { return syscall.Kill(-app.Process.Pid, sig) }

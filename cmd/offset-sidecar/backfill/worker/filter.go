@@ -56,7 +56,7 @@ func (f *filter) Connected() {
 	f.with((*part.Machine).Connected)
 }
 
-func (f *filter) Disconnected() { f.with((*part.Machine).Disconnected) }
+func (f *filter) Disconnected() { f.with(func(m *part.Machine) { m.Disconnected(time.Now()) }) }
 
 func (f *filter) Inspects(key kmsg.Key) bool { return part.Inspects(key) }
 

@@ -1,0 +1,234 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+const (
+	backfillWorkers = 16
+	backlogTimeout  = 20 * time.Minute
+)
+
+// backlogSizes has the number of records in each partition.
+var backlogSizes = []int64{160_000, 20_000, 20_000}
+
+// incident is a group of one librdkafka member per partition that is far behind, while new records keep arriving.
+type incident struct {
+	name      string
+	app       []string
+	processes []*lab.Process
+	cancel    context.CancelFunc
+
+	mu       sync.Mutex
+	seen     map[[2]int64]bool   // the backlog's processed records, by partition and offset
+	firstNew map[int64]time.Time // by partition
+}
+
+// backlog measures how long Kafka alone takes to get through an incident.
+func (b *bench) backlog() error {
+	in := &incident{name: "backlog"}
+	defer in.stop()
+	if err := in.start(b, b.kafka.Addrs()); err != nil {
+		return err
+	}
+
+	began := time.Now()
+	reached, err := in.awaitNewRecords()
+	if err != nil {
+		return err
+	}
+	row("new records read, and backlog done", fmt.Sprintf("%.1f s", reached.Sub(began).Seconds()), "", "")
+	return in.checkComplete()
+}
+
+// backfill measures the same with a live seek and workers, all with default settings.
+func (b *bench) backfill() error {
+	in := &incident{name: "backfill"}
+	defer in.stop()
+	binary, buildErr := lab.Binary()
+	dir, dirErr := lab.TempDir("backfill")
+	if err := errors.Join(buildErr, dirErr, in.start(b, b.sidecar.Addr())); err != nil {
+		return err
+	}
+	file := filepath.Join(dir, "gap.json")
+
+	began := time.Now()
+	if _, err := lab.Run(nil, binary, "groups", "seek", in.name, "--all-topics", "--to", "latest", "--live",
+		"--save", file, "--bootstrap", b.sidecar.Addr(), "--execute"); err != nil {
+		return err
+	}
+	args := []string{"backfill", file, "--upstream", b.kafka.Addrs(), "--workers", strconv.Itoa(backfillWorkers),
+		"--force", "--execute", "--"}
+	launcher, err := lab.StartProcess("backfill", nil, binary, append(args, in.app...)...)
+	if err != nil {
+		return err
+	}
+	peak := workerPeakMB(launcher)
+	took := time.Since(began)
+	if code, err := launcher.Wait(); code != 0 {
+		return fmt.Errorf("exit code %d (%v):\n%s", code, err, launcher.Tail(20))
+	}
+
+	reached, newErr := in.awaitNewRecords()
+	saved, readErr := rangefile.Read(file)
+	if err := errors.Join(newErr, readErr); err != nil {
+		return err
+	}
+	repeated := -saved.Ranges.Count()
+	for _, line := range launcher.Lines() {
+		if in.note(line) {
+			repeated++
+		}
+	}
+
+	row("new records read", "", fmt.Sprintf("%.1f s", reached.Sub(began).Seconds()), "")
+	row("backlog done, with the final wait", "", fmt.Sprintf("%.1f s", took.Seconds()), "")
+	row("records that the workers repeated", "", fmt.Sprint(repeated), "")
+	row("peak RSS of a worker's sidecar", "", fmt.Sprintf("%.1f MB", peak), "")
+	return in.checkComplete()
+}
+
+// workerPeakMB waits for a launcher to exit, and returns the peak resident set size of its largest worker.
+func workerPeakMB(launcher *lab.Process) (peak float64) {
+	var mu sync.Mutex
+	var watchers sync.WaitGroup
+	launcher.Follow(func(line string) {
+		var pid int
+		if _, err := fmt.Sscanf(line, "Part %d is running in worker %d (pid %d,", new(int), new(int), &pid); err != nil {
+			return
+		}
+		watchers.Go(func() {
+			for mb, err := peakMB(pid); err == nil; mb, err = peakMB(pid) {
+				mu.Lock()
+				peak = max(peak, mb)
+				mu.Unlock()
+				time.Sleep(200 * time.Millisecond)
+			}
+		})
+	})
+	watchers.Wait()
+	return peak
+}
+
+// start writes the backlog, and returns once the members, which connect to addr, have begun to read it.
+func (in *incident) start(b *bench, addr string) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	in.cancel = cancel
+	in.seen = map[[2]int64]bool{}
+	in.firstNew = map[int64]time.Time{}
+	paths, err := lab.Setup()
+	if err := errors.Join(err, b.createTopic(in.name, int32(len(backlogSizes))), in.produce(ctx, b)); err != nil {
+		return err
+	}
+
+	in.app = []string{filepath.Join(paths.Cache, "python/bin/python"),
+		filepath.Join(paths.Root, "e2e/clients/python/backfill.py"), "plain", in.name, in.name}
+	for range backlogSizes {
+		member, err := lab.StartProcess("member", []string{"KAFKA_BOOTSTRAP_SERVERS=" + addr}, in.app[0], in.app[1:]...)
+		if err != nil {
+			return err
+		}
+		in.processes = append(in.processes, member)
+		go member.Follow(func(line string) { in.note(line) })
+	}
+	for _, member := range in.processes {
+		if _, err := member.WaitLine(0, func(line string) bool { return strings.HasPrefix(line, "read ") }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// produce writes the backlog and commits its start. It then adds ten records a second to each partition, until ctx ends.
+func (in *incident) produce(ctx context.Context, b *bench) error {
+	client, err := kgo.NewClient(kgo.SeedBrokers(b.kafka.Addrs()), kgo.DefaultProduceTopic(in.name),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, client.Close)
+
+	value := make([]byte, 200)
+	var results kgo.FirstErrPromise
+	var starts kadm.Offsets
+	for partition, size := range backlogSizes {
+		starts.AddOffset(in.name, int32(partition), 0, -1)
+		for range size {
+			client.Produce(ctx, &kgo.Record{Partition: int32(partition), Value: value}, results.Promise())
+		}
+	}
+	go func() {
+		for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+			for partition := range backlogSizes {
+				client.Produce(ctx, &kgo.Record{Partition: int32(partition), Value: value}, nil)
+			}
+		}
+	}()
+	return errors.Join(results.Err(),
+		wait.Until(func() error { return kadm.NewClient(client).CommitAllOffsets(ctx, in.name, starts) }))
+}
+
+// note reports whether a line of output is that of a processed record, and records it.
+func (in *incident) note(line string) bool {
+	var micros, partition, offset int64
+	if _, err := fmt.Sscanf(line, "read %d %d %d", &micros, &partition, &offset); err != nil {
+		return false
+	}
+
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if offset < backlogSizes[partition] {
+		in.seen[[2]int64{partition, offset}] = true
+	} else if in.firstNew[partition].IsZero() {
+		in.firstNew[partition] = time.UnixMicro(micros)
+	}
+	return true
+}
+
+// awaitNewRecords returns when the last partition had its first new record processed.
+func (in *incident) awaitNewRecords() (time.Time, error) {
+	for began := time.Now(); time.Since(began) < backlogTimeout; time.Sleep(time.Second) {
+		in.mu.Lock()
+		times := slices.Collect(maps.Values(in.firstNew))
+		in.mu.Unlock()
+		if len(times) == len(backlogSizes) {
+			return slices.MaxFunc(times, time.Time.Compare), nil
+		}
+	}
+	return time.Time{}, fmt.Errorf("the group read no new records within %v", backlogTimeout)
+}
+
+func (in *incident) checkComplete() error {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	missing := -int64(len(in.seen))
+	for _, size := range backlogSizes {
+		missing += size
+	}
+	if missing > 0 {
+		return fmt.Errorf("%d records of the backlog were never processed", missing)
+	}
+	return nil
+}
+
+func (in *incident) stop() {
+	in.cancel()
+	for _, p := range in.processes {
+		p.Kill()
+	}
+}
