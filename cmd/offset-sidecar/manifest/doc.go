@@ -30,4 +30,11 @@
 //	resources.go     the pod's CPU and memory
 //	liveness.go      --liveness-probe
 //	command.go       the corrected command line in a refusal
+//
+// With --backfill it prints a Job instead:
+//
+//	backfill.go         the flags, and the worker's settings
+//	backfillinherit.go  what the worker keeps of a sidecar in the input
+//	backfillcheck.go    whether the pods are sure to stay out of production's group
+//	backfillpod.go      turning the pod template into the Job's, with backfill.tmpl
 package manifest

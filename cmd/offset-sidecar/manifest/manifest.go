@@ -72,7 +72,7 @@ func Command(p *subcommand.Program) *cli.Command {
 	}
 	return p.NewCommand("manifest [FILE|FOLDER|-]...",
 		"print a patch that adds the sidecar to a Deployment, StatefulSet, DaemonSet, Job, CronJob or Argo Rollout",
-		manifest, own, subcommand.Flags("run", offered...))
+		manifest, own, backfillFlags(), subcommand.Flags("run", offered...))
 }
 
 // manifest implements 'manifest'.
@@ -91,6 +91,9 @@ func manifest(c *subcommand.Invocation) error {
 	config, loginFile, err := loadSettings(c)
 	if err != nil {
 		return exit.UsageError(err)
+	}
+	if firstBackfillFlag(c) != "" {
+		return printBackfill(c, file, config, loginFile)
 	}
 	workloads, err := chooseWorkloads(c, file, config)
 	if err != nil {

@@ -21,7 +21,7 @@ func (w *workload) render(name string) string { return render(name, w) }
 func render(name string, data any) string {
 	var out strings.Builder
 	functions := template.FuncMap{"yaml": inlineYAML, "lower": strings.ToLower, "shell": phrase.ShellQuote}
-	templates := template.Must(template.New("").Funcs(functions).ParseFS(templateFiles, "sidecar.tmpl", "component.tmpl"))
+	templates := template.Must(template.New("").Funcs(functions).ParseFS(templateFiles, "*.tmpl"))
 	if err := templates.ExecuteTemplate(&out, name, data); err != nil {
 		panic(err)
 	}

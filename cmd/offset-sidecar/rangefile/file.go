@@ -14,7 +14,7 @@ const version = 1
 // File is the content of a range file. All ranges of a topic have the same topic id.
 type File struct {
 	Group string
-	// Note tells people where the ranges come from. It has no effect.
+	// Note tells people where the ranges come from. A backfill resumes only a file whose note is unchanged.
 	Note   string
 	Ranges Ranges
 }

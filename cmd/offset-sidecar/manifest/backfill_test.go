@@ -1,0 +1,137 @@
+package manifest
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+)
+
+const gapFile = `{"version": 1, "group": "billing", "ranges": [
+	{"topic": "orders", "partition": 0, "start": 0, "stop": 90},
+	{"topic": "orders", "partition": 0, "start": 91, "stop": 101}]}`
+
+const kafkaFlag = "--upstream=kafka:9092"
+
+var directEnv = env("KAFKA_BROKERS=kafka:9092")
+
+// backfill runs 'manifest --backfill'.
+func backfill(t *testing.T, input string, flags ...string) outcome {
+	args := []string{"manifest", cmdtest.File(t, "in.yaml", input), "--backfill", cmdtest.File(t, "gap.json", gapFile)}
+	code, stdout, stderr := call(t, nil, append(args, flags...)...)
+	return outcome{t, code, stdout, stderr}
+}
+
+// job returns the value at a path in the Job, as text.
+func (o outcome) job(path ...any) string {
+	for name, object := range objects(o.t, o.stdout) {
+		if strings.HasPrefix(name, "Job ") {
+			return fmt.Sprint(object.at(path...))
+		}
+	}
+	return ""
+}
+
+// jobHas checks that the output has the texts, in this order.
+func (o outcome) jobHas(texts ...string) outcome {
+	o.t.Helper()
+	rest := o.stdout
+	for _, text := range texts {
+		var found bool
+		if _, rest, found = strings.Cut(rest, text); !found {
+			o.t.Fatalf("no %q at its place in:\n%s", text, o.stdout)
+		}
+	}
+	return o
+}
+
+func (o outcome) jobLacks(texts ...string) outcome {
+	o.t.Helper()
+	for _, text := range texts {
+		if strings.Contains(o.stdout, text) {
+			o.t.Errorf("unexpected %q in:\n%s", text, o.stdout)
+		}
+	}
+	return o
+}
+
+func TestBackfillJobSharesNothingWithProduction(t *testing.T) {
+	input := deployment("web", `env: [{name: KAFKA_BROKERS, value: "kafka:9092"},
+		  {name: GROUP, valueFrom: {fieldRef: {fieldPath: "metadata.labels['app']"}}}],
+		  ports: [{containerPort: 80, hostPort: 80}], livenessProbe: {tcpSocket: {port: 80}}`,
+		"initContainers: [{name: migrate}]", "subdomain: web", "affinity: {podAntiAffinity: {}}")
+	input = strings.ReplaceAll(input, "\t", "    ") + document("Service", "web", "spec: {selector: {app: web}}")
+
+	o := backfill(t, input, kafkaFlag, "--parts=4", "--workers=2", "--rate=50", "--join=peers").
+		succeeds("100 records of group billing in 5 parts, 2 at a time", "Order is given up", "ignores --join").
+		jobHas("immutable: true", `"stop": 101`, "completions: 5", "parallelism: 2").
+		jobHas("- check", "--parts=4", "--rate=50", "- run", "name: migrate", "name: web", "restartPolicy: Always").
+		jobLacks("app: web", "kind: Service", "Deployment", "hostPort", "livenessProbe", "subdomain", "AntiAffinity", "peers")
+
+	want := "[map[name:KAFKA_BROKERS value:127.0.0.1:19092] map[name:GROUP value:web]]"
+	if got := o.job("spec", "template", "spec", "initContainers", 3, "env"); got != want {
+		t.Errorf("the application's variables are %s, want %s", got, want)
+	}
+	if name := o.job("metadata", "name"); name == backfill(t, input, kafkaFlag, "--parts=5").job("metadata", "name") {
+		t.Errorf("Jobs with different parts are both named %s", name)
+	}
+}
+
+func TestBackfillReplacesTheSidecarButKeepsItsLogin(t *testing.T) {
+	login := loginFlag(t, "security.protocol=SASL_SSL", "sasl.mechanism=PLAIN", "sasl.username=u",
+		"sasl.password=${env:PASSWORD}", "config.providers=env",
+		"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider")
+	direct := deployment("web", env("KAFKA_BROKERS=kafka:9092", "KAFKA_SECURITY_PROTOCOL=SASL_SSL", "PASSWORD"))
+	withSidecar := rewire(t, direct, "kafka:9092", login, "--image=ours:1", "--listen=127.0.0.1:29092").succeeds().stdout
+
+	for _, o := range []outcome{
+		backfill(t, withSidecar),
+		backfill(t, withSidecar, kafkaFlag, login),
+		backfill(t, direct, kafkaFlag, login, "--image=ours:1", "--listen=127.0.0.1:29092"),
+	} {
+		o.succeeds().neverSays("Warning").
+			jobHas("- run", kafkaFlag, "--upstream-config=/kafka/client.properties", "--listen=127.0.0.1:29092",
+				"key: PASSWORD", "mountPath: /kafka", "ours:1", "127.0.0.1:29092", "PLAINTEXT", "secretName: web-kafka").
+			jobLacks("join", "offset-sidecar/cluster", "/data", "handover")
+	}
+	backfill(t, direct, kafkaFlag).refuses("needs --upstream-config")
+}
+
+func TestBackfillFollowsTheVariableForTheBrokers(t *testing.T) {
+	backfill(t, deployment("web", "envFrom: [{secretRef: {name: s}}]"), "--upstream-from=SEEDS").succeeds().
+		jobHas("- run", "--upstream=$(SEEDS)", "key: SEEDS", "name: web", "name: SEEDS", "127.0.0.1:19092")
+}
+
+func TestBackfillGivesAStatefulSetEmptyVolumes(t *testing.T) {
+	input := deployment("web", directEnv+", volumeMounts: [{name: cache, mountPath: /cache}]") +
+		"  volumeClaimTemplates: [{metadata: {name: cache}}]\n"
+	backfill(t, strings.Replace(input, "Deployment", "StatefulSet", 1), kafkaFlag).
+		succeeds("the volume cache starts empty").jobHas("volumes:", "name: cache", "emptyDir: {}", "-ranges")
+}
+
+func TestBackfillRefusesUnlessTheApplicationIsRewired(t *testing.T) {
+	for want, input := range map[string]string{
+		"no broker address":          deployment("web", "", "initContainers: [{name: wait, "+directEnv+"}]"),
+		"may be set from the Secret": deployment("web", "envFrom: [{secretRef: {name: s}}]"),
+		"may be the same cluster":    deployment("web", env("OUT_BROKERS=kafka:9092", "IN_BROKERS=alias:9092")),
+		"its port was not found":     deployment("web", env("KAFKA_HOST=kafka")),
+		"a file is not changed": deployment("web", directEnv+", volumeMounts: [{name: c, mountPath: /c}]",
+			"volumes: [{name: c, configMap: {name: c}}]") +
+			document("ConfigMap", "c", `data: {app.properties: "bootstrap.servers=kafka:9092"}`),
+	} {
+		backfill(t, input, kafkaFlag).refuses("production's group billing", want)
+		backfill(t, input, kafkaFlag, "--assume-rewired").succeeds(want)
+	}
+}
+
+func TestBackfillRefusesWhatCannotWork(t *testing.T) {
+	web := deployment("web", directEnv)
+	backfill(t, web).refuses("--upstream is missing")
+	backfill(t, web, kafkaFlag, "--parts=0").refuses("--parts 0")
+	backfill(t, web+deployment("api", directEnv), kafkaFlag).refuses("one workload", "--name")
+	backfill(t, deployment("web", directEnv, "hostNetwork: true"), kafkaFlag).refuses("hostNetwork")
+	backfill(t, deployment("web", directEnv+", command: [/offset-sidecar, run, --, app]"), kafkaFlag).
+		refuses("runs a sidecar")
+	rewire(t, web, "kafka:9092", "--parts=4").refuses("--parts needs a range file")
+}

@@ -1,0 +1,162 @@
+//go:build kubernetes && long
+
+package kubernetes
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+)
+
+// These tests follow docs/guides/backfill.md.
+
+// startBackfill creates the Job for a workload and a range file, and returns it as KIND/NAME.
+func (a *app) startBackfill(workload, ranges string, flags ...string) string {
+	a.t.Helper()
+	path := filepath.Join(a.t.TempDir(), "gap.json")
+	check(a.t, os.WriteFile(path, []byte(ranges), 0o600))
+	yaml := a.run(workload, current.path, append([]string{"manifest", "-", "--backfill", path}, flags...)...)
+	return strings.Fields(a.run(yaml, "kubectl", "-n", a.namespace, "create", "-f", "-", "-o", "name"))[1]
+}
+
+// backfillSucceeds waits for a Job's result, and reports whether that is a success.
+func (a *app) backfillSucceeds(job string) bool {
+	a.t.Helper()
+	a.kubectl("wait", job, "--for=jsonpath={.status.conditions[0].status}=True", "--timeout=24h")
+	_, err := a.try("", "kubectl", "-n", a.namespace, "wait", job, "--for=condition=Complete")
+	return err == nil
+}
+
+func isBackfilled(r report) bool { return strings.Contains(r.pod, "-backfill-") }
+
+// busyWorker waits until the pod of a part has processed a record, and returns that pod.
+func (a *app) busyWorker(job, index string) pod {
+	a.t.Helper()
+	hostname := filepath.Base(job) + "-" + index
+	wait.For(a.t, "part "+index+" has started", func() bool {
+		return slices.ContainsFunc(a.records.since(0), func(r report) bool { return r.pod == hostname })
+	})
+	pods := a.allPods()
+	return pods[slices.IndexFunc(pods, func(p pod) bool { return strings.HasPrefix(p.Metadata.Name, hostname+"-") })]
+}
+
+// allPods is like pods, but includes those of a backfill, whose application is an init container.
+func (a *app) allPods() []pod {
+	var list struct{ Items []pod }
+	wait.NoError(a.t, func() error { return get("/api/v1/namespaces/"+a.namespace+"/pods", &list) })
+	return list.Items
+}
+
+func (a *app) expectFailedAttempts(job, want string) {
+	a.t.Helper()
+	if got := a.kubectl("get", job, "-o", "jsonpath={.status.failed}"); got != want {
+		a.t.Errorf("%q pods have failed, want %s", got, want)
+	}
+}
+
+func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
+	a := newApp(t)
+	a.createSecret()
+	a.step("install", 1, func() { a.rollOut(a.manifest(current, a.deploymentOf(a.name, "app: "+a.name, 1))) })
+	production := a.pods()[0]
+	groups := func(args ...string) string {
+		out, err := a.sidecarCommand(production, slices.Concat([]string{"groups"}, args, []string{a.namespace})...)
+		check(t, err)
+		return out
+	}
+
+	groups("pause", "--execute")
+	wait.For(t, "the group lags", func() bool { return a.records.produced()-len(a.records.since(0)) > 1000 })
+	out := groups("seek", "--all-topics", "--to=latest", "--live", "--save=/dev/shm/gap.json", "--execute")
+	groups("resume", "--execute")
+	wait.For(t, "new records come first", func() bool { return len(a.records.skipped()) > 900 })
+
+	ranges := regexp.MustCompile(`(?ms)^\{$.*^\}$`).FindString(out)
+	job := a.startBackfill(a.kubectl("get", "deployment", a.name, "-o", "yaml"), ranges, "--parts=2", "--rate=50")
+	victim := a.busyWorker(job, "0")
+	if endpoints := a.kubectl("get", "endpointslices", "-o", "yaml"); strings.Contains(endpoints, "-backfill-") {
+		t.Errorf("a Service selects the Job's pods:\n%s", endpoints)
+	}
+	a.kubectl("delete", "pod", victim.Metadata.Name)
+	t.Logf("%d records were left when the pod was gone", len(a.records.skipped()))
+
+	if !a.backfillSucceeds(job) {
+		t.Fatal("the Job has failed")
+	}
+	a.expectFailedAttempts(job, "1")
+	if skipped := a.records.skipped(); len(skipped) > 0 {
+		t.Errorf("%d records were never processed", len(skipped))
+	}
+	if members := a.members(production).Members; len(members) != 1 {
+		t.Errorf("the sidecar cluster has other members: %v", members)
+	}
+}
+
+func TestBackfillOfAWindowWithoutSidecars(t *testing.T) {
+	a := newApp(t)
+	a.installDirect()
+	before := len(a.records.since(0))
+	wait.For(t, "the window has passed", func() bool { return len(a.records.since(before)) > 1000 })
+	window := a.records.since(before)[:900]
+	byTime := func(x, y report) int { return x.time.Compare(y.time) }
+	from := slices.MinFunc(window, byTime).time.Add(-time.Millisecond)
+	to := slices.MaxFunc(window, byTime).time
+
+	ranges := a.run("", current.path, "groups", "range", a.namespace, "--processed", "--bootstrap", upstream,
+		"--from", from.Format(time.RFC3339Nano), "--to", to.Format(time.RFC3339Nano))
+	job := a.startBackfill(a.deployment(), ranges, "--upstream", upstream, "--image", current.image,
+		"--parts=3", "--rate=30")
+
+	// The kubelet restarts the last two containers in silence. Their parts must start again all the same.
+	a.kubectl("delete", "pod", a.busyWorker(job, "0").Metadata.Name, "--wait=false")
+	a.signal(a.busyWorker(job, "1"), "app", "KILL")
+	a.signal(a.busyWorker(job, "2"), "offset-sidecar", "KILL")
+	if !a.backfillSucceeds(job) {
+		t.Fatal("the Job has failed")
+	}
+	a.expectFailedAttempts(job, "3")
+
+	backfilled := map[int]bool{}
+	for _, r := range a.records.since(before) {
+		if isBackfilled(r) {
+			backfilled[r.record] = true
+		} else if r.repeat {
+			t.Fatalf("production has repeated record %d", r.record)
+		}
+	}
+	t.Logf("the Job has processed %d records for a window of %d", len(backfilled), len(window))
+	for _, r := range window {
+		if !backfilled[r.record] {
+			t.Fatalf("record %d was not processed again", r.record)
+		}
+	}
+}
+
+func TestBackfillJobFailsWithoutRetries(t *testing.T) {
+	a := newApp(t)
+	wait.For(t, "the topic has records", func() bool { return a.records.produced() > 100 })
+	rangesOf := func(group string) string {
+		return a.run("", current.path, "groups", "range", group, "--written", "--topic", a.namespace, "--from=1h",
+			"--bootstrap", upstream)
+	}
+	start := func(group string, version program) string {
+		return a.startBackfill(a.deployment(), rangesOf(group), "--upstream", upstream, "--image", version.image,
+			"--workers=1", "--parts=2", "--join-timeout=10s")
+	}
+
+	for cause, job := range map[string]string{
+		"an old image":             start(a.namespace, released),
+		"a group that never joins": start("other", current),
+	} {
+		if a.backfillSucceeds(job) {
+			t.Errorf("the Job has succeeded with %s", cause)
+		}
+		a.expectFailedAttempts(job, "1")
+	}
+}
