@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 // raftLogRepeatInterval limits how often one of raft's errors is logged.
@@ -47,6 +48,12 @@ func (l *raftLogger) isNewLocalError(msg string, args []any) bool {
 	if slices.ContainsFunc(peerErrors, starts) || slices.ContainsFunc(args, isConnectionError) {
 		return false
 	}
+
+	// A new replica asks for entries that have been trimmed, and then gets a snapshot.
+	if msg == "failed to get log" && slices.Contains(args, any(raft.ErrLogNotFound)) {
+		return false
+	}
+
 	if at, ok := l.lastLogged.Load(msg); ok && time.Since(at.(time.Time)) < raftLogRepeatInterval {
 		return false
 	}

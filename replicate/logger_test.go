@@ -73,6 +73,7 @@ func TestOnlyLocalRaftErrorsAreLogged(t *testing.T) {
 	logger := newRaftLogger(slog.New(slog.NewTextHandler(&out, nil)))
 	logger.Error("failed to appendEntries to", "peer", raft.Server{ID: "leaving"}, "error", errHung)
 	logger.Error("failed to install snapshot", "error", io.EOF)
+	logger.Error("failed to get log", "index", 1, "error", raft.ErrLogNotFound)
 	logger.Warn("Election timeout reached, restarting election")
 	for range 2 {
 		logger.Error("failed to commit logs", "error", errors.New("disk error"))
