@@ -47,6 +47,7 @@ var stories = map[string]string{
 
 	"aged-rollout":  `franz-go cooperative 3; start; settle; age 2; settle; roll; wait 10`,
 	"aged-pause":    `librdkafka eager 3; start; settle; age 20; settle; pause 0; roll; resume`,
+	"aged-kip848":   `java kip848 2; start; settle; age 2; settle; roll; settle; roll direct; settle; roll; wait 30`,
 	"aged-rollback": `librdkafka cooperative 2; start; settle; age 2; settle; roll; settle; roll direct`,
 }
 
@@ -204,6 +205,10 @@ func (w *twin) play() {
 
 func (w *twin) outcomes() (alone, sidecars outcome) {
 	if w.isAged() {
+		// A backlog can end a settle at once, before a new owner has looked up the end of the quiet partition.
+		w.alone.settle()
+		w.sidecars.settle()
+
 		w.alone.source.wake()
 		w.sidecars.checkUndoPoint()
 		w.sidecars.checkIdleGroups()

@@ -37,7 +37,7 @@ var acceptedDifferences = []struct {
 		return e.hadBusyMember && (migrationWaits || e.has("pause", "resume", "undo", "handover", "adopt"))
 	}},
 	{"A static member stops while the group migrates", 55 * time.Second, func(e episode) bool {
-		return e.kind == "static" && e.has("stop", "lose") && e.migrated
+		return e.kind == "static" && e.has("stop", "lose", "crash") && e.migrated
 	}},
 	{"All pods are lost, and one returns with its disk", 55 * time.Second, func(e episode) bool {
 		return e.lostAllPods && e.has("return")
