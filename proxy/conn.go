@@ -75,6 +75,7 @@ func newConn(p *Proxy, l *listener, client net.Conn) *conn {
 	c := &conn{proxy: p, listener: l, client: client}
 	c.ctx, c.cancel = context.WithCancel(p.ctx)
 	c.in.conn = client
+	c.in.socket = p.buffers.add(client)
 	if p.config.CheckACLs {
 		// The brokers must see the client's identity, so no upstream connection gets the sidecar's login.
 		c.acls = new(clientACLs)
@@ -114,6 +115,7 @@ func (c *conn) close() {
 
 	c.cancel()
 	_ = c.client.Close()
+	c.in.socket.release()
 	for _, up := range c.upstreams {
 		up.close()
 	}

@@ -76,7 +76,8 @@
 // Frames of 64 KiB or more are spliced between TCP sockets, or copied in chunks of 256 KiB if either side uses TLS
 // (splice.go). Smaller ones are buffered, and ready responses share one write. Large ShareFetch responses are scanned
 // as they stream by, because they end with broker addresses (relayShareFetch). A response to a Produce with acks=0,
-// or to a request that has timed out, is discarded (stray.go).
+// or to a request that has timed out, is discarded (stray.go). With a memory limit, the kernel's socket buffers share a
+// budget (buffers.go).
 //
 // An idle writer blocks reading the upstream connection, instead of waiting for the reader's signal, in three cases:
 //

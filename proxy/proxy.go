@@ -42,6 +42,7 @@ type Config struct {
 	MaxFrame        int32           // size limit of a request, and of a response that must be buffered
 	MaxGroupFrame   int32           // size limit of a group or offset request
 	MaxDecoded      int64           // group request bytes decoded at a time across all clients; 0 means no limit
+	SocketMemory    int64           // bytes by which all socket buffers may grow (buffers.go); 0 means no limit
 	MaxInflight     int             // outstanding requests per connection, at most 64
 	MaxConnections  int             // limit on client connections
 	UpstreamTimeout time.Duration   // longest time without upstream progress, on top of the request's own wait
@@ -139,6 +140,7 @@ type Proxy struct {
 	forwarder    forwarder
 	peerConns    peerConns
 	mover        frameMover
+	buffers      bufferBudget
 	admission    admission
 	clients      clientRegistry
 	leaveMu      sync.Mutex // held while members are removed (leave.go)
@@ -188,6 +190,7 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 		replaced:    make(chan struct{}),
 	})
 
+	p.buffers.limit = int(config.SocketMemory)
 	p.admission.limit = config.MaxDecoded
 	if config.Tracer != nil && config.RecordLinks {
 		p.recordTraces = &recordTraces{tracer: config.Tracer}

@@ -37,6 +37,7 @@ func socketOf(conn net.Conn) (*net.TCPConn, bool) {
 // frameReader is a buffered reader for frames. buf[start:end] holds the bytes read but not yet consumed.
 type frameReader struct {
 	conn       net.Conn
+	socket     *socketBuffers // of conn; set along with it, and then safe for any goroutine
 	buf        []byte
 	start, end int
 	smallBuf   []byte
@@ -121,6 +122,7 @@ func (f *frameReader) free() {
 // readWhole reads n bytes into a new slice. The slice grows as data arrives, so a bogus length cannot force a large
 // allocation.
 func (f *frameReader) readWhole(n int) ([]byte, error) {
+	f.socket.growReceive(n)
 	have := min(n, f.end-f.start)
 	whole := make([]byte, have, min(n, max(have, largeBuffer)))
 	copy(whole, f.buf[f.start:])
@@ -154,14 +156,17 @@ type frameMover struct {
 	metrics *tracing.Metrics
 }
 
-// transfer manages the deadlines of a move, which proceeds in chunks.
+// transfer manages the deadlines and buffers of a move, which proceeds in chunks.
 type transfer interface {
-	begin()                       // sets the deadlines for the next chunk
-	moved(n int, err error) error // reports a chunk's result; a non-nil return aborts the move
+	begin()                          // sets the deadlines for the next chunk
+	moved(n int, err error) error    // reports a chunk's result; a non-nil return aborts the move
+	makeRoom(n int) (sendBuffer int) // grows both sockets' buffers for a frame of n bytes
 }
 
 // move transfers n bytes from src to dst, starting with those that src has buffered.
 func (m *frameMover) move(dst net.Conn, src *frameReader, n int, t transfer) error {
+	chunk := min(t.makeRoom(n), spliceChunk)
+
 	if have := min(n, src.end-src.start); have > 0 {
 		t.begin()
 		if _, err := dst.Write(src.buf[src.start : src.start+have]); err != nil {
@@ -185,7 +190,7 @@ func (m *frameMover) move(dst net.Conn, src *frameReader, n int, t transfer) err
 			return m.copyBulk(dst, src.conn, n, t)
 		}
 		var err error
-		if n, err = m.splice(to, from, n, t); err != nil || n == 0 {
+		if n, err = m.splice(to, from, n, chunk, t); err != nil || n == 0 {
 			return err
 		}
 	default: // too many splices in progress
@@ -196,14 +201,14 @@ func (m *frameMover) move(dst net.Conn, src *frameReader, n int, t transfer) err
 }
 
 // splice transfers up to n bytes and returns how many are left. It stops early if a chunk moves nothing, so that a
-// stalled sender does not occupy a pipe.
-func (m *frameMover) splice(dst, src *net.TCPConn, n int, t transfer) (left int, err error) {
+// stalled sender does not occupy a pipe. A stalled receiver leaves at most chunk bytes in it.
+func (m *frameMover) splice(dst, src *net.TCPConn, n, chunk int, t transfer) (left int, err error) {
 	defer func() { <-m.splices }()
 	m.metrics.Add(tracing.Splices, 1)
 	piece := io.LimitedReader{R: src}
 	for n > 0 {
 		t.begin()
-		piece.N = int64(min(n, spliceChunk))
+		piece.N = int64(min(n, chunk))
 		moved, err := dst.ReadFrom(&piece)
 		n -= int(moved)
 		m.metrics.Add(tracing.SplicedBytes, moved)

@@ -48,6 +48,7 @@ func tlsOverLoopback(t *testing.T) (sender *tls.Conn, receiver *auth.TLSConn) {
 // untimed is a transfer that sets no deadlines.
 type untimed struct{}
 
+func (untimed) makeRoom(n int) int           { return n }
 func (untimed) begin()                       {}
 func (untimed) moved(_ int, err error) error { return err }
 

@@ -160,6 +160,7 @@ func (up *upstreamConn) tryDial() (err error) {
 
 	up.conn = conn
 	up.in.conn = conn
+	up.in.socket = up.proxy.buffers.add(conn)
 	up.noteSent(time.Now())
 	up.proxy.metrics.Add(tracing.UpstreamConnections, 1)
 	return nil
@@ -401,6 +402,7 @@ func (up *upstreamConn) close() {
 	up.closed = true
 	if up.conn != nil {
 		_ = up.conn.Close()
+		up.in.socket.release()
 		up.proxy.metrics.Add(tracing.UpstreamConnections, -1)
 	}
 }

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -8,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
+	"time"
 )
 
 // cgroup is a control group. With cgroup v1 it belongs to a single controller.
@@ -78,18 +81,84 @@ func (g *cgroup) readVersioned(v1, v2, name string) (int64, error) {
 }
 
 // MemoryLimit is a control group with a memory limit. As in a container, a process that exceeds it is killed.
-type MemoryLimit struct{ cgroup }
+//
+// Cgroup v1 leaves socket buffers out of the limit, whereas v2, and so Kubernetes, counts them. Check does on both.
+type MemoryLimit struct {
+	cgroup
+	limit        int64
+	stopSampling context.CancelFunc
+
+	peakSockets atomic.Int64
+	peakPinned  atomic.Int64
+}
 
 // NewMemoryLimit creates a control group that is limited to the given number of bytes. It needs root.
 func NewMemoryLimit(name string, bytes int64) (*MemoryLimit, error) {
 	limit := strconv.FormatInt(bytes, 10)
-	g, err := newCgroup("memory", name, [][2]string{{"memory.limit_in_bytes", limit}}, [][2]string{{"memory.max", limit}})
-	return &MemoryLimit{g}, err
+
+	// Cgroup v1 measures socket buffers only once they have a limit of their own. This one is never reached.
+	v1 := [][2]string{{"memory.limit_in_bytes", limit}, {"memory.kmem.tcp.limit_in_bytes", "1024G"}}
+	group, err := newCgroup("memory", name, v1, [][2]string{{"memory.max", limit}})
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	g := &MemoryLimit{cgroup: group, limit: bytes, stopSampling: cancel}
+	go g.sample(ctx)
+	return g, nil
+}
+
+// Remove deletes the group. Its processes must have exited.
+func (g *MemoryLimit) Remove() {
+	g.stopSampling()
+	g.cgroup.Remove()
+}
+
+// sample records the peaks for PeakPinned until ctx is done.
+func (g *MemoryLimit) sample(ctx context.Context) {
+	for ; ctx.Err() == nil; sleep(ctx, 50*time.Millisecond) {
+		var anonymous, sockets int64
+		if g.v2 {
+			anonymous, _ = g.readInt("memory.stat", "anon")
+			sockets, _ = g.readInt("memory.stat", "sock")
+		} else {
+			anonymous, _ = g.readInt("memory.stat", "rss")
+			sockets, _ = g.readInt("memory.kmem.tcp.usage_in_bytes", "")
+		}
+		tmpfs, _ := g.readInt("memory.stat", "shmem")
+
+		g.peakSockets.Store(max(g.peakSockets.Load(), sockets))
+		g.peakPinned.Store(max(g.peakPinned.Load(), anonymous+tmpfs+sockets))
+	}
+}
+
+// PeakPinned returns the peak of the memory that the kernel cannot reclaim, and that of its socket buffers alone.
+func (g *MemoryLimit) PeakPinned() (total, sockets int64) {
+	return g.peakPinned.Load(), g.peakSockets.Load()
+}
+
+// Check returns an error if a process was killed for its memory, or if the group has exceeded its limit with its
+// socket buffers.
+func (g *MemoryLimit) Check() error {
+	killed, err := g.OOMKills()
+	if err != nil {
+		return err
+	}
+	if total, sockets := g.PeakPinned(); killed > 0 || total > g.limit {
+		return fmt.Errorf("%d OOM kills; used %d of %d MiB, with up to %d MiB of socket buffers",
+			killed, total>>20, g.limit>>20, sockets>>20)
+	}
+	return nil
 }
 
 // Confine makes s start inside the group. Moving it there later would not do: a sidecar reads its limit at startup.
 func (g *MemoryLimit) Confine(s *Sidecar) {
+	adjust := s.Command
 	s.Command = func(cmd *exec.Cmd) {
+		if adjust != nil {
+			adjust(cmd)
+		}
 		script := `echo $$ >"$0" && exec "$@"`
 		cmd.Args = slices.Concat([]string{"sh", "-c", script, filepath.Join(g.dir, "cgroup.procs"), cmd.Path}, cmd.Args[1:])
 		cmd.Path = "/bin/sh"

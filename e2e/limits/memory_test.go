@@ -28,7 +28,12 @@ const memoryLimit = 256 << 20
 // startMemoryLimitedSidecar starts a sidecar in a control group with memoryLimit.
 func startMemoryLimitedSidecar(t *testing.T, k *lab.Kafka, args ...string) (*lab.Sidecar, *lab.MemoryLimit) {
 	t.Helper()
-	cgroup, err := lab.NewMemoryLimit("memory", memoryLimit)
+	return startSidecarWithMemory(t, k, memoryLimit, args...)
+}
+
+func startSidecarWithMemory(t *testing.T, k *lab.Kafka, limit int64, args ...string) (*lab.Sidecar, *lab.MemoryLimit) {
+	t.Helper()
+	cgroup, err := lab.NewMemoryLimit("memory", limit)
 	rig.Check(t, err)
 	t.Cleanup(cgroup.Remove)
 	s := rig.NewSidecar(t, k.Addrs(), args...)
@@ -38,7 +43,8 @@ func startMemoryLimitedSidecar(t *testing.T, k *lab.Kafka, args ...string) (*lab
 }
 
 // 100 groups each commit 1,000 partitions every 5s to a sidecar with 256 MiB, for 30s or, in the long form, ten
-// minutes. No commit fails, the process is not OOM-killed, and every acknowledged offset survives a restart.
+// minutes, beside 48 slow consumers. No commit fails, the process stays within its limit, and every acknowledged offset
+// survives a restart.
 func TestManyOffsetsInLittleMemory(t *testing.T) {
 	k := rig.SharedKafka(t, lab.Newest)
 	name := rig.CreateTopic(t, k, "little-memory", 1000)
@@ -52,6 +58,7 @@ func TestManyOffsetsInLittleMemory(t *testing.T) {
 	})
 	s, cgroup := startMemoryLimitedSidecar(t, k)
 	openDashboard(t, s)
+	slow := stallConsumers(t, s, createBacklog(t, k, "little-memory-backlog"))
 	length := 30 * time.Second
 	if rig.Long {
 		length = 10 * time.Minute
@@ -66,6 +73,9 @@ func TestManyOffsetsInLittleMemory(t *testing.T) {
 		t.Errorf("%d commits, and %d failed: %v", result.Commits, result.Failures(), result.Failed)
 	}
 	rig.Check(t, load.Verify(result))
+	for _, conn := range slow {
+		_ = conn.Close()
+	}
 	if status, err := s.Terminate(); err != nil || status != 0 {
 		t.Fatalf("after SIGTERM: status %d, %v", status, err)
 	}
@@ -196,11 +206,9 @@ func openDashboard(t *testing.T, s *lab.Sidecar) {
 	})
 }
 
-// checkSurvived logs a load's latency and peak memory, and fails the test if the sidecar died.
+// checkSurvived logs a load's latency and peak memory, and fails the test if the sidecar died or exceeded its limit.
 func checkSurvived(t *testing.T, s *lab.Sidecar, cgroup *lab.MemoryLimit, result *lab.LoadResult) {
 	t.Helper()
-	killed, err := cgroup.OOMKills()
-	rig.Check(t, err)
 	peak, err := cgroup.Peak()
 	rig.Check(t, err)
 	slowest := time.Duration(0)
@@ -208,8 +216,12 @@ func checkSurvived(t *testing.T, s *lab.Sidecar, cgroup *lab.MemoryLimit, result
 		slowest = slices.Max(result.Latencies)
 	}
 	t.Logf("%d commits, slowest %s; peak memory %d MiB including the page cache", result.Commits, slowest, peak>>20)
-	if killed > 0 || !s.Alive() {
-		t.Fatalf("the sidecar died (%d OOM kills)", killed)
+	pinned, sockets := cgroup.PeakPinned()
+	t.Logf("peak memory %d MiB without the page cache; peak of socket buffers %d MiB", pinned>>20, sockets>>20)
+
+	rig.Check(t, cgroup.Check())
+	if !s.Alive() {
+		t.Fatal("the sidecar died")
 	}
 }
 

@@ -16,6 +16,9 @@ const (
 	minNonGoMemory     = 24 << 20
 )
 
+// socketMemoryDivisor lets socket buffers grow by an eighth of Go's memory limit, which fits that reserve.
+const socketMemoryDivisor = 8
+
 // ApplyMemoryLimit sets Go's memory limit from the cgroup limit, unless GOMEMLIMIT is set. It returns the limit in
 // effect, or 0 if there is none. Without a limit, garbage can grow until the kernel kills the process.
 func ApplyMemoryLimit(lookup func(string) (string, bool)) int64 {

@@ -220,6 +220,7 @@ func (s *Sidecar) openProxy() error {
 		MaxFrame:         int32(c.MaxFrame),
 		MaxGroupFrame:    maxGroupFrame,
 		MaxDecoded:       s.config.Memory / decodeMemoryDivisor,
+		SocketMemory:     s.config.Memory / socketMemoryDivisor,
 		MaxInflight:      c.MaxInflight,
 		MaxConnections:   s.maxConnections(),
 		UpstreamTimeout:  c.UpstreamTimeout,
