@@ -12,6 +12,7 @@
 // tls includes the other binary.
 //
 // With -only, backlog measures Kafka alone on the load that backfill measures with workers.
+// The benchmark datapath needs both root and -against.
 package main
 
 import (
@@ -68,6 +69,7 @@ var parts = []struct {
 	{"failover", (*bench).failover, true},
 	{"tls", (*bench).tls, true},
 	{"tuning", (*bench).tuning, true},
+	{"datapath", (*bench).datapath, true},
 	{"against", (*bench).against, true},
 }
 

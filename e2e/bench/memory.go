@@ -88,8 +88,8 @@ func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
 	row("  p50, p99, slowest", quantile(result.Latencies, 0.5).Round(time.Millisecond).String(),
 		quantile(result.Latencies, 0.99).Round(time.Millisecond).String(),
 		quantile(result.Latencies, 1).Round(time.Millisecond).String())
-	if killed, _ := cgroup.OOMKills(); killed > 0 || !s.Alive() {
-		row("  sidecar died after", "", lasted.Round(time.Second).String(), fmt.Sprintf("%d killed", killed))
+	if err := cgroup.Check(); err != nil || !s.Alive() {
+		row("  died or exceeded its limit within", "", lasted.Round(time.Second).String(), fmt.Sprint(err))
 		return nil
 	}
 	used, err := cpuTime(s.Cmd.Process.Pid)
