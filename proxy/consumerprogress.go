@@ -17,7 +17,14 @@ var partitionSeed = maphash.MakeSeed()
 type consumerProgress struct {
 	id         uint64
 	offsets    map[uint64]int64 // its last commit, by the hash of a committedPartition
+	lastCommit commitSum
 	advancedAt time.Time
+}
+
+// commitSum adds up a commit. It shows an advance even if the commit has more partitions than are kept.
+type commitSum struct {
+	partitions uint64 // of their hashes
+	offsets    int64
 }
 
 type committedPartition struct {
@@ -25,9 +32,12 @@ type committedPartition struct {
 	topicID [16]byte
 }
 
-// noteOffset records the commit of one offset.
-func (c *consumerProgress) noteOffset(at committedPartition, offset int64, now time.Time) {
+// noteOffset records the commit of one offset, and adds it to sum.
+func (c *consumerProgress) noteOffset(sum *commitSum, at committedPartition, offset int64, now time.Time) {
 	key := maphash.Comparable(partitionSeed, at)
+	sum.partitions += key
+	sum.offsets += offset
+
 	last, known := c.offsets[key]
 	if known && offset > last {
 		c.advancedAt = now
@@ -37,6 +47,14 @@ func (c *consumerProgress) noteOffset(at committedPartition, offset int64, now t
 		deleteArbitrary(c.offsets)
 	}
 	c.offsets[key] = offset
+}
+
+// noteSum records a whole commit, after its offsets.
+func (c *consumerProgress) noteSum(sum commitSum, now time.Time) {
+	if sum.partitions == c.lastCommit.partitions && sum.offsets > c.lastCommit.offsets {
+		c.advancedAt = now
+	}
+	c.lastCommit = sum
 }
 
 // keepLaterAdvance adopts the other's last advance, if that is the later one.
@@ -55,12 +73,14 @@ func (r *clientRegistry) noteCommit(req *kmsg.OffsetCommitRequest) {
 		return
 	}
 
+	var sum commitSum
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
 			at := committedPartition{topicPartition{t.Topic, p.Partition}, t.TopicID}
-			m.consumer.noteOffset(at, p.Offset, m.polledAt)
+			m.consumer.noteOffset(&sum, at, p.Offset, m.polledAt)
 		}
 	}
+	m.consumer.noteSum(sum, m.polledAt)
 }
 
 // noteTxnCommit records a commit that a producer makes in a member's name (KIP-447).
@@ -72,12 +92,14 @@ func (r *clientRegistry) noteTxnCommit(req *kmsg.TxnOffsetCommitRequest) {
 		return
 	}
 
+	var sum commitSum
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
 			at := committedPartition{topicPartition{t.Topic, p.Partition}, t.TopicID}
-			m.consumer.noteOffset(at, p.Offset, m.polledAt)
+			m.consumer.noteOffset(&sum, at, p.Offset, m.polledAt)
 		}
 	}
+	m.consumer.noteSum(sum, m.polledAt)
 }
 
 // notePoll records that a member's application is running, and returns its progress. It returns nil if the member is

@@ -142,3 +142,30 @@ func BenchmarkNoteCommit(b *testing.B) {
 		r.noteMember(clientKey{}, core.Session{1}, commit)
 	}
 }
+
+// The Java consumer commits all of its partitions, also the quiet ones. A sidecar that has restarted knows the member
+// only from a heartbeat.
+func TestAdvanceInOneOfManyPartitionsIsNoticed(t *testing.T) {
+	commit := commitOfMember(0)
+	topic := &commit.Topics[0]
+	for i := range int32(4 * maxConsumerOffsets) {
+		topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: i + 1})
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		for _, first := range []kmsg.Request{&kmsg.JoinGroupRequest{MemberID: "m"}, &kmsg.HeartbeatRequest{MemberID: "m"}} {
+			r := &clientRegistry{}
+			r.opened(&registration{}, clientKey{}, time.Now())
+			r.noteMember(clientKey{}, core.Session{1}, first)
+
+			for i, records := range []int64{0, 1, 0, 5, -3, 1} {
+				time.Sleep(time.Second)
+				topic.Partitions[0].Offset += records
+				r.noteMember(clientKey{}, core.Session{1}, commit)
+				if got := r.connectedMembers()[""][0].AdvancedAt.Equal(time.Now()); got != (records > 0) {
+					t.Errorf("commit %d counts as an advance: %v", i, got)
+				}
+			}
+		}
+	})
+}
