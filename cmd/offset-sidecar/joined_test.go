@@ -88,6 +88,11 @@ func TestAnOutageDoesNotMakeAJoinedSidecarUnready(t *testing.T) {
 		t.Errorf("after a restart: %d, %s", code, detail)
 	}
 	process.stop(t)
+	process, second = run(t, dir, []string{cmdtest.ClosedAddr}, join...)
+	if code, _ := getJoined(t, second); code != 503 {
+		t.Errorf("with another --upstream: %d", code)
+	}
+	process.stop(t)
 	_, second = run(t, dir, upstream, append(join, "--revision", "next")...)
 	if code, _ := getJoined(t, second); code != 503 {
 		t.Errorf("in a new revision: %d", code)

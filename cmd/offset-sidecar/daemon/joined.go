@@ -18,7 +18,7 @@ import (
 // This file implements /readyz?joined, which stops a rollout whose sidecars cannot join their cluster.
 
 const (
-	// joinedKey is the local store's key for the revision in which this sidecar has joined its cluster.
+	// joinedKey is the local store's key for the revision and --upstream with which this sidecar has joined its cluster.
 	joinedKey = "joined"
 
 	joinPollInterval = 250 * time.Millisecond
@@ -58,6 +58,7 @@ type joinState struct {
 	arbiter   bool                 // the upstream cluster elects the sidecar that bootstraps
 
 	upstreamReached bool
+	upstreamHasID   bool // it has reported a cluster id, which reaches members a moment later
 	upstreamErr     error
 }
 
@@ -70,9 +71,11 @@ func (j joinState) problem() *joinProblem {
 
 	// A sidecar may join during an upstream outage, but not with an --upstream that has never worked and that its peers
 	// do not share.
-	unproven := !j.upstreamReached &&
-		slices.ContainsFunc(peers, func(m replicate.MemberInfo) bool { return m.OtherSeeds })
-	own, other := findUpstreamMismatch(j.self, j.members)
+	own := upstreamIDOf(j.self, j.members)
+	isIDPending := j.upstreamHasID && own == ""
+	seedsDiffer := slices.ContainsFunc(peers, func(m replicate.MemberInfo) bool { return m.OtherSeeds })
+	unproven := seedsDiffer && (!j.upstreamReached || isIDPending)
+	theirs := clusterUpstreamID(own, peers)
 
 	switch {
 	case j.upstreamErr != nil && unproven:
@@ -81,11 +84,11 @@ func (j joinState) problem() *joinProblem {
 		return j.upstreamProblem("the upstream cluster cannot be reached to elect the sidecar that bootstraps")
 	case unproven:
 		return &joinProblem{cause: "connecting to the upstream cluster", normal: true}
-	case other.Upstream != "" && other.Active:
+	case own != "" && theirs != own:
 		return &joinProblem{
 			cause:  "the active sidecar is connected to a different upstream cluster",
-			detail: fmt.Sprintf("cluster id %s, not %s", other.Upstream, own),
-			hint:   "check --upstream, --cluster and --join",
+			detail: fmt.Sprintf("cluster id %s, not %s", theirs, own),
+			hint:   "check --upstream; " + moveHint,
 		}
 	case j.hasActive && j.attempt.Outcome == replicate.JoinUnresolved:
 		// The first sidecars need no DNS to bootstrap, but have joined only if later ones will be able to find them.
@@ -148,11 +151,13 @@ func (s *Sidecar) joinProblem() *joinProblem {
 		return nil
 	}
 	err := s.upstream.Err()
+	brokers := s.upstream.Brokers()
 	problem := joinState{
 		self: s.node().ID(), members: s.node().Members(), hasActive: s.node().HasActive() || s.coordinator().Status().Active,
 		attempt: s.node().LastJoin(), waiting: s.whyNotInCluster(), arbiter: s.config.Peers.Arbiter,
 		// Clients with a login of their own can use an upstream cluster that the sidecar cannot log in to.
-		upstreamReached: !s.upstream.Brokers().At.IsZero() || errors.Is(err, upstream.ErrLoginRequired),
+		upstreamReached: !brokers.At.IsZero() || errors.Is(err, upstream.ErrLoginRequired),
+		upstreamHasID:   brokers.ClusterID != "",
 		upstreamErr:     err,
 	}.problem()
 	if problem == nil {
@@ -161,8 +166,12 @@ func (s *Sidecar) joinProblem() *joinProblem {
 	return problem
 }
 
-// joinedValue returns the value of joinedKey. A pod of a new revision must join again, even if it keeps its volume.
-func (s *Sidecar) joinedValue() string { return "revision " + s.config.Peers.Revision }
+// joinedValue returns the value of joinedKey. A pod with a new revision or --upstream must join again, even if it
+// keeps its volume.
+func (s *Sidecar) joinedValue() string {
+	seeds := slices.Sorted(slices.Values(s.config.Upstream.Seeds))
+	return "revision " + s.config.Peers.Revision + " upstream " + strings.Join(seeds, ",")
+}
 
 // setJoined records that the sidecar has joined, so that a restart during an outage does not make it unready.
 func (s *Sidecar) setJoined() {

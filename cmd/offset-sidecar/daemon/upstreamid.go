@@ -15,6 +15,9 @@ const upstreamCompareInterval = 5 * time.Second
 // upstreamIDKey is the local store's key for the id of the upstream cluster that its offsets belong to.
 const upstreamIDKey = "upstream cluster id"
 
+// moveHint is the fix for a sidecar whose upstream cluster differs from its peers' on purpose.
+const moveHint = "sidecars for another Kafka cluster need a new --cluster and --join, and empty data directories"
+
 // recordUpstreamID stores the upstream cluster id and warns if it has changed, for example after a Docker Compose stack
 // was recreated. Offsets from the old cluster are then hidden, and those of the new one are imported
 // (group.State.Unimported). It writes to disk, so it runs in its own goroutine.
@@ -59,7 +62,7 @@ func (s *Sidecar) watchPeerUpstreams(ctx context.Context) {
 			s.logger.Error("peer is connected to a different upstream cluster",
 				"upstream", own, "other_upstream", other.Upstream, "other", other.ID, "gossip", other.GossipAddr,
 				"hint", "group requests wait on every sidecar whose upstream differs from the active sidecar's; "+
-					"restart one of the two with a different --cluster and --join and an empty data directory")
+					moveHint)
 		}
 		lastLogged = other.Upstream
 	}
@@ -67,15 +70,44 @@ func (s *Sidecar) watchPeerUpstreams(ctx context.Context) {
 
 // findUpstreamMismatch returns this sidecar's upstream cluster id and the first live peer that reports a different one.
 func findUpstreamMismatch(self string, members []replicate.MemberInfo) (own string, other replicate.MemberInfo) {
-	for _, m := range members {
-		if m.ID == self {
-			own = m.Upstream
-		}
-	}
+	own = upstreamIDOf(self, members)
 	for _, m := range members {
 		if m.State == "alive" && own != "" && m.Upstream != "" && m.Upstream != own {
 			return own, m
 		}
 	}
 	return own, other
+}
+
+// upstreamIDOf returns the upstream cluster id that a sidecar gossips, or "".
+func upstreamIDOf(node string, members []replicate.MemberInfo) string {
+	for _, m := range members {
+		if m.ID == node {
+			return m.Upstream
+		}
+	}
+	return ""
+}
+
+// clusterUpstreamID returns the id of the upstream cluster whose groups the sidecars serve: that of the active peer. If
+// there is none or it has no id, it is that of most voting peers, and own in a tie.
+func clusterUpstreamID(own string, peers []replicate.MemberInfo) string {
+	id := own
+	votes := map[string]int{}
+	for _, m := range peers {
+		switch {
+		case m.Upstream == "":
+		case m.Active:
+			return m.Upstream
+		case m.Role == replicate.RoleVoter:
+			votes[m.Upstream]++
+		}
+	}
+
+	for candidate, n := range votes {
+		if n > votes[id] {
+			id = candidate
+		}
+	}
+	return id
 }
