@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -48,7 +49,7 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) 
 		return dialResult{}, errNoAddress
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := dns.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 
 	type result struct {

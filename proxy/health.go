@@ -1,10 +1,10 @@
 package proxy
 
 import (
-	"context"
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
@@ -79,7 +79,7 @@ func (p *Proxy) probe(addr string) {
 	defer p.health.clear(addr)
 
 	for {
-		ctx, cancel := context.WithTimeout(p.ctx, dialTimeout)
+		ctx, cancel := dns.WithTimeout(p.ctx, dialTimeout)
 		reached, err := p.connect(ctx, addr, sidecarLogsIn)
 		cancel()
 		if err == nil {

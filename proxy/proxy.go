@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
@@ -68,7 +69,7 @@ type Config struct {
 	ConsumerProtocol func() bool
 	Logger           *slog.Logger
 	Listener         func(network, addr string) (net.Listener, error) // defaults to net.Listen
-	Dial             auth.DialFunc                                    // defaults to net.Dialer.DialContext
+	Dial             auth.DialFunc                                    // defaults to dns.Dial
 	// Authenticate logs in on a new broker connection. It returns when the SASL session expires, or the zero time for
 	// never. It is nil if the brokers require no login.
 	Authenticate func(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error)
@@ -166,7 +167,7 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 		config.Listener = net.Listen
 	}
 	if config.Dial == nil {
-		config.Dial = new(net.Dialer).DialContext
+		config.Dial = dns.Dial
 	}
 
 	config.MaxInflight = min(max(config.MaxInflight, 1), maxInflightLimit)

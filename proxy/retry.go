@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -131,7 +132,7 @@ func (c *conn) diagnoseRejection(up *upstreamConn, cause error, what string) err
 		return cause
 	}
 
-	ctx, cancel := context.WithTimeout(c.proxy.ctx, dialTimeout)
+	ctx, cancel := dns.WithTimeout(c.proxy.ctx, dialTimeout)
 	defer cancel()
 
 	reached, err := c.proxy.connect(ctx, up.addr, sidecarLogsIn)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -49,7 +50,7 @@ type Config struct {
 	Security *auth.Config // TLS and SASL settings; nil for plaintext without a login
 	// Identify probes an address after a failure whose error does not name a cause. It may be nil.
 	Identify func(ctx context.Context, addr string) Diagnosis
-	// Dialer opens connections. If it is nil, a net.Dialer is used.
+	// Dialer opens connections. If it is nil, dns.Dial is used.
 	Dialer auth.DialFunc
 	// WriteDeadline, if set, returns until when [Client.Request] may delete offsets, or commit them without a
 	// member id. The first such request after that time calls it again, and is sent unless it returns an error.
@@ -122,10 +123,10 @@ func New(c Config) (*Client, error) {
 	}
 	dialer := c.Dialer
 	if dialer == nil {
-		dialer = (&net.Dialer{Timeout: dialTimeout}).DialContext
+		dialer = dns.Dial
 	}
 	bounded := func(ctx context.Context, network, host string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		ctx, cancel := dns.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		return dialer(ctx, network, host)
 	}
@@ -281,7 +282,7 @@ func (c *Client) fetchBrokers(ctx context.Context) error {
 
 // metadata sends req to any broker and updates the broker list from the response.
 func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := dns.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	req.AllowAutoTopicCreation = false
 	requested := time.Now()

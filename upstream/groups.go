@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -145,7 +146,7 @@ func withDummyTopicIDs(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRequest {
 // join sends a JoinGroup on a dedicated connection. Its response can take seconds and would delay other requests.
 func (c *Client) join(ctx context.Context, req *kmsg.JoinGroupRequest) (kmsg.Response, error) {
 	wait := time.Duration(max(req.RebalanceTimeoutMillis, req.SessionTimeoutMillis)) * time.Millisecond
-	ctx, cancel := context.WithTimeout(ctx, wait+requestTimeout)
+	ctx, cancel := dns.WithTimeout(ctx, wait+requestTimeout)
 	defer cancel()
 	req.Version = joinVersion
 	return c.requestCoordinator(ctx, cmp.Or(api.ClientIDOf(ctx), c.config.ClientID), req)

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"sync"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 )
 
 const (
@@ -57,8 +59,9 @@ func (l validity) String() string {
 type credentialCache[T any] struct {
 	what string // such as "a token"
 	fix  string // the hint to show when a request fails
-	// fetch must return within a bounded time. Its error must not contain secrets.
-	fetch func(broker string) (value T, expiry time.Time, err error)
+	// fetch must return within a bounded time. Its error must not contain secrets. Its context never ends, but lets
+	// a slow name lookup extend the wait of the login that has caused the request.
+	fetch func(ctx context.Context, broker string) (value T, expiry time.Time, err error)
 
 	mu       sync.Mutex
 	source   string // the server that was asked last
@@ -84,9 +87,9 @@ func (c *credentialCache[T]) get(
 ) (value T, _ validity, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.pending == nil && !time.Now().Before(c.renewAt) {
+	isDue := c.pending == nil && !time.Now().Before(c.renewAt)
+	if isDue {
 		c.pending, c.started = make(chan struct{}), time.Now()
-		go c.renew(broker)
 	}
 	if pending := c.pending; pending != nil {
 		if c.validity != nil && !c.validity.expired() {
@@ -96,8 +99,12 @@ func (c *credentialCache[T]) get(
 		if deadline, ok := ctx.Deadline(); ok && deadline.Add(-deadlineMargin).Before(until) {
 			until = deadline.Add(-deadlineMargin)
 		}
-		wait, cancel := context.WithDeadline(ctx, until)
+		wait, cancel := dns.WithTimeout(ctx, time.Until(until))
 		defer cancel()
+		if isDue {
+			go c.renew(context.WithoutCancel(wait), broker)
+		}
+
 		c.mu.Unlock()
 		select {
 		case <-pending:
@@ -123,8 +130,8 @@ func (c *credentialCache[T]) get(
 	return value, validity{}, failure
 }
 
-func (c *credentialCache[T]) renew(broker string) {
-	value, expiry, err := c.fetch(broker)
+func (c *credentialCache[T]) renew(ctx context.Context, broker string) {
+	value, expiry, err := c.fetch(ctx, broker)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

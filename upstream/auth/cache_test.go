@@ -23,7 +23,7 @@ type fakeServer struct {
 func newFakeServer() *fakeServer {
 	s := new(fakeServer)
 	s.source = "the server"
-	s.fetch = func(string) (int32, time.Time, error) {
+	s.fetch = func(context.Context, string) (int32, time.Time, error) {
 		n := s.requests.Add(1)
 		if time.Sleep(time.Duration(s.delay.Load())); s.down.Load() {
 			return 0, time.Time{}, errors.New("refused eyJhbGc.eyJzdWI.c2ln")
@@ -101,7 +101,9 @@ func TestSlowServerIsNamedAndItsResponseIsUsedLater(t *testing.T) {
 }
 
 func TestCredentialsThatArriveExpiredAreNotUsed(t *testing.T) {
-	i := credentialCache[string]{fetch: func(string) (string, time.Time, error) { return "old", time.Unix(0, 0), nil }}
+	i := credentialCache[string]{fetch: func(context.Context, string) (string, time.Time, error) {
+		return "old", time.Unix(0, 0), nil
+	}}
 	if _, _, err := i.get(t.Context(), "", time.Hour); err == nil || !strings.Contains(err.Error(), "expired at 1970") {
 		t.Errorf("got %v, want the time of expiry", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -121,7 +122,7 @@ func (c *Config) Dialer(next DialFunc) DialFunc {
 		return next
 	}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout) // a hung server still accepts connections
+		ctx, cancel := dns.WithTimeout(ctx, dialTimeout) // a hung server still accepts connections
 		defer cancel()
 		conn, err := next(ctx, network, addr)
 		creds := c.current()

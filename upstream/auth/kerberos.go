@@ -149,9 +149,9 @@ func (m *kerberosMechanism) ticketCache(broker string) *credentialCache[serviceT
 				"that the principal %s/%s exists, and that the clocks agree",
 				m.conf.path, m.user, m.realm, m.service, host),
 		}
-		cache.fetch = func(string) (ticket serviceTicket, expiry time.Time, err error) {
+		cache.fetch = func(ctx context.Context, _ string) (ticket serviceTicket, expiry time.Time, err error) {
 			err = recovered(func() (err error) {
-				ticket, expiry, err = m.requestTicket(host, cache.setSource)
+				ticket, expiry, err = m.requestTicket(ctx, host, cache.setSource)
 				return err
 			})
 			return ticket, expiry, err
@@ -162,13 +162,16 @@ func (m *kerberosMechanism) ticketCache(broker string) *credentialCache[serviceT
 }
 
 // requestTicket logs in to the KDC and gets a service ticket. gokrb5 gives each KDC 5 s for UDP, and 5 s for TCP.
-func (m *kerberosMechanism) requestTicket(host string, setSource func(string)) (serviceTicket, time.Time, error) {
+func (m *kerberosMechanism) requestTicket(
+	ctx context.Context, host string, setSource func(string),
+) (serviceTicket, time.Time, error) {
 	setSource(m.conf.describeKDC(m.realm))
 	keys, keyTypes, err := m.readKeytab()
 	if err != nil {
 		return serviceTicket{}, time.Time{}, err
 	}
 	conf := m.conf.forClient(keyTypes)
+	resolveKDCs(ctx, conf, m.realm)
 	kdc := client.NewWithKeytab(m.user, m.realm, keys, conf, client.DisablePAFXFAST(true)) // for Active Directory
 	defer kdc.Destroy()
 	request, err := messages.NewASReqForTGT(m.realm, conf, kdc.Credentials.CName())
@@ -189,6 +192,7 @@ func (m *kerberosMechanism) requestTicket(host string, setSource func(string)) (
 	}
 	realm := cmp.Or(conf.ResolveRealm(host), m.realm)
 	if realm != m.realm {
+		resolveKDCs(ctx, conf, realm)
 		err = ask(m.realm, types.NewPrincipalName(nametype.KRB_NT_SRV_INST, "krbtgt/"+realm))
 	}
 	if err == nil {

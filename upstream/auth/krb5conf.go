@@ -2,6 +2,7 @@ package auth
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/jcmturner/gokrb5/v8/config"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 )
 
 const maxIncludeDepth = 4
@@ -128,4 +130,13 @@ func (k *krb5Conf) forClient(keyTypes []int32) *config.Config {
 		conf.LibDefaults.UDPPreferenceLimit = limit
 	}
 	return conf
+}
+
+// resolveKDCs replaces the names of a realm's KDCs with their addresses, which gokrb5 would look up for each message.
+func resolveKDCs(ctx context.Context, conf *config.Config, realm string) {
+	for i, r := range conf.Realms {
+		if r.Realm == realm {
+			conf.Realms[i].KDC = dns.LookupAll(ctx, r.KDC)
+		}
+	}
 }

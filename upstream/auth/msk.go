@@ -105,11 +105,11 @@ func (m *mskMechanism) Authenticate(ctx context.Context, broker string) (sasl.Se
 
 // fetch runs the credential chain from scratch, so that it sees changes to ~/.aws. The SDK's own cache is not used,
 // because logins would wait for STS whenever it renews.
-func (m *mskMechanism) fetch(broker string) (aws.Credentials, time.Time, error) {
+func (m *mskMechanism) fetch(ctx context.Context, broker string) (aws.Credentials, time.Time, error) {
 	m.cache.setSource(awsChain)
-	ctx, cancel := context.WithTimeout(context.Background(), 3*fetchTimeout) // a chain may ask several servers
+	ctx, cancel := context.WithTimeout(ctx, 3*fetchTimeout) // a chain may ask several servers
 	defer cancel()
-	client := awshttp.NewBuildableClient().WithTimeout(fetchTimeout).WithTransportOptions(disableKeepAlives)
+	client := awshttp.NewBuildableClient().WithTimeout(fetchTimeout).WithTransportOptions(configureTransport)
 	options := []func(*config.LoadOptions) error{
 		config.WithSharedConfigProfile(m.options["awsProfileName"]),
 		config.WithRegion(m.options["awsStsRegion"]),

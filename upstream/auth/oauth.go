@@ -277,10 +277,10 @@ func (c *clientConfig) newEndpoint(key, address string, options map[string]strin
 
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = config
-	disableKeepAlives(transport)
+	configureTransport(transport)
 	return &tokenEndpoint{
 		url:    endpoint,
-		client: &http.Client{Timeout: fetchTimeout, Transport: transport},
+		client: &http.Client{Transport: transport},
 		form:   url.Values{"grant_type": {"client_credentials"}},
 		files:  map[string]*tokenFile{},
 	}, nil

@@ -9,12 +9,15 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 )
 
 const (
@@ -109,10 +112,10 @@ func displayURL(u *url.URL) string {
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }
 
-func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error) {
+func (e *tokenEndpoint) fetch(ctx context.Context, _ string) (token string, expiry time.Time, err error) {
 	form := maps.Clone(e.form)
 	for field, file := range e.files {
-		value, _, err := file.get(context.Background(), "", 0)
+		value, _, err := file.get(ctx, "", 0)
 		if err != nil {
 			return "", expiry, err
 		}
@@ -120,7 +123,7 @@ func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error
 	}
 
 	requested := time.Now()
-	status, body, err := e.postEitherWay(form)
+	status, body, err := e.postEitherWay(ctx, form)
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err // without the URL
 	}
@@ -158,14 +161,14 @@ func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error
 
 // postEitherWay posts form with the client secret where the server last accepted it: in the Authorization header or in
 // the form. If the server refuses that, it tries the other place. If both fail, it returns the first response.
-func (e *tokenEndpoint) postEitherWay(form url.Values) (status int, body []byte, err error) {
-	status, body, err = e.post(form, e.secretInForm)
+func (e *tokenEndpoint) postEitherWay(ctx context.Context, form url.Values) (status int, body []byte, err error) {
+	status, body, err = e.post(ctx, form, e.secretInForm)
 	refused := err == nil && status/100 != 2
 	if !refused || e.secret == "" {
 		return status, body, err
 	}
 
-	retryStatus, retryBody, retryErr := e.post(form, !e.secretInForm)
+	retryStatus, retryBody, retryErr := e.post(ctx, form, !e.secretInForm)
 	if retryErr != nil || retryStatus/100 != 2 {
 		return status, body, nil
 	}
@@ -177,7 +180,12 @@ func (e *tokenEndpoint) basicCredentials() string {
 	return base64.StdEncoding.EncodeToString([]byte(url.QueryEscape(e.id) + ":" + url.QueryEscape(e.secret)))
 }
 
-func (e *tokenEndpoint) post(form url.Values, secretInForm bool) (status int, body []byte, err error) {
+func (e *tokenEndpoint) post(
+	ctx context.Context, form url.Values, secretInForm bool,
+) (status int, body []byte, err error) {
+	ctx, cancel := dns.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+
 	form = maps.Clone(form)
 	header := http.Header{"Content-Type": {"application/x-www-form-urlencoded"}, "Accept": {"application/json"}}
 	switch {
@@ -189,7 +197,7 @@ func (e *tokenEndpoint) post(form url.Values, secretInForm bool) (status int, bo
 	case e.id != "":
 		form.Set("client_id", e.id)
 	}
-	request, err := http.NewRequest(http.MethodPost, e.url.String(), strings.NewReader(form.Encode()))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url.String(), strings.NewReader(form.Encode()))
 	if err != nil {
 		return 0, nil, err
 	}
@@ -213,5 +221,13 @@ func redact(text string, secrets ...string) string {
 	return text
 }
 
-// disableKeepAlives turns off connection reuse, for a transport that is used only once per token.
-func disableKeepAlives(t *http.Transport) { t.DisableKeepAlives = true }
+// configureTransport sets up a transport that is used only once per token, and so keeps no connections.
+func configureTransport(t *http.Transport) {
+	t.DisableKeepAlives = true
+	t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		// A transport lets a dial outlive its request.
+		ctx, cancel := dns.WithTimeout(ctx, fetchTimeout)
+		defer cancel()
+		return dns.Dial(ctx, network, addr)
+	}
+}

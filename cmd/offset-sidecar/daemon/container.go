@@ -16,6 +16,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 )
 
 // In the container image, the sidecar also serves its health checks on an abstract Unix socket. The image's health
@@ -77,7 +78,6 @@ func ownershipHint(c *settings.Config, err error) string {
 // dialer returns the function that dials upstream brokers. It warns once about a common mistake: --upstream on
 // localhost inside a container.
 func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.Conn, error) {
-	dialer := new(net.Dialer)
 	var connected atomic.Bool // a successful dial shows that the address is right
 	warnOnce := sync.OnceFunc(func() {
 		s.logger.Warn("--upstream is on localhost, which inside a container is the container itself",
@@ -85,7 +85,7 @@ func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.
 				"for a broker on the host; its advertised.listeners must also be reachable from this container")
 	})
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dialer.DialContext(ctx, network, addr)
+		conn, err := dns.Dial(ctx, network, addr)
 		host, _, _ := net.SplitHostPort(addr)
 		if err == nil {
 			connected.Store(true)

@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -56,6 +57,8 @@ type Sidecar struct {
 	logger  *slog.Logger
 	metrics *tracing.Metrics
 
+	usesLocalhost bool // settings.Config.AdvertisesLocalhost at the start
+
 	identity          mirror.Identity
 	telemetry         *tracing.Telemetry
 	tracer            *tracing.Tracer // nil if tracing is off
@@ -92,6 +95,7 @@ func Open(config *settings.Config, logger *slog.Logger) (*Sidecar, error) {
 		config: config, logger: logger, metrics: new(tracing.Metrics), openedAt: time.Now(),
 		serving: make(chan struct{}), closing: make(chan struct{}),
 		failed: make(chan error, 1), stopWatcher: func() {}, stopRequested: make(chan struct{}, 1),
+		usesLocalhost: config.AdvertisesLocalhost(),
 	}
 	for _, open := range []func() error{
 		s.openTelemetry, s.bindAdmin, s.bindContainerSocket, s.openUpstream, s.openUpstreamLoop, s.openTopic,
@@ -182,6 +186,9 @@ func (s *Sidecar) openProxy() error {
 		return err
 	}
 	c := s.config.Proxy
+	if s.usesLocalhost {
+		c.AdvertiseHost = "localhost"
+	}
 	var peers proxy.Peers
 	host := ""
 	if s.core().cluster != nil {
@@ -210,7 +217,7 @@ func (s *Sidecar) openProxy() error {
 		Listener:         listener,
 		AdvertiseHost:    c.AdvertiseHost,
 		Upstream:         s.config.Upstream.Seeds,
-		Dial:             security.Dialer(new(net.Dialer).DialContext),
+		Dial:             security.Dialer(dns.Dial),
 		Authenticate:     login,
 		CheckACLs:        c.CheckACLs,
 		Filter:           c.Filter,
@@ -439,7 +446,13 @@ func (s *Sidecar) Close() error {
 }
 
 // Addr returns the address that clients connect to.
-func (s *Sidecar) Addr() string { return s.proxy.Addr().String() }
+func (s *Sidecar) Addr() string {
+	addr := s.proxy.Addr().String()
+	if s.usesLocalhost {
+		return net.JoinHostPort("localhost", settings.PortOf(addr))
+	}
+	return addr
+}
 
 // addrOf returns the address of l, or "off" if l is nil.
 func addrOf(l net.Listener) string {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -126,11 +127,11 @@ func loginFailure(err error, security *auth.Config) Identity {
 	return id
 }
 
-// Dial connects to addr within Timeout.
+// Dial connects to addr within Timeout of looking it up.
 func Dial(ctx context.Context, addr string, security *auth.Config) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	ctx, cancel := dns.WithTimeout(ctx, Timeout)
 	defer cancel()
-	return security.Dialer(new(net.Dialer).DialContext)(ctx, "tcp", addr)
+	return security.Dialer(dns.Dial)(ctx, "tcp", addr)
 }
 
 // Unreachable explains a dial error.
@@ -273,7 +274,7 @@ func speaksHTTP(ctx context.Context, addr string) bool {
 
 // SidecarHTTPFlag returns "--http" or "--admin" if addr is that listener of a sidecar, and "" otherwise.
 func SidecarHTTPFlag(ctx context.Context, addr string) string {
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	ctx, cancel := dns.WithTimeout(ctx, Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/", nil)
 	if err != nil {

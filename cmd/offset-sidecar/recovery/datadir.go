@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
@@ -23,7 +24,7 @@ var errStaleReplica = errors.New("the local replica is older than the upstream o
 // lost majority that returns would elect a leader.
 func OpenNode(c replicate.Config, kafka api.Requester, self mirror.Identity) (*replicate.Node, error) {
 	c.Cluster.Superseded = func(own string) bool {
-		ctx, cancel := context.WithTimeout(context.Background(), startupCheckTimeout)
+		ctx, cancel := dns.WithTimeout(context.Background(), startupCheckTimeout)
 		defer cancel()
 
 		// A sidecar must be able to start while Kafka is down.

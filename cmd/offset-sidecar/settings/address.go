@@ -110,3 +110,40 @@ func PortOf(addr string) string {
 	_, port, _ := net.SplitHostPort(addr)
 	return port
 }
+
+// AdvertisesLocalhost reports whether clients must use the name localhost instead of 127.0.0.1. On a host that has only
+// IPv6 besides loopback, librdkafka cannot resolve an IPv4 address, because it asks getaddrinfo for AI_ADDRCONFIG.
+func (c *Config) AdvertisesLocalhost() bool {
+	addrs, _ := net.InterfaceAddrs()
+	return c.advertisesLocalhostOn(addrs)
+}
+
+func (c *Config) advertisesLocalhostOn(addrs []net.Addr) bool {
+	host, _, _ := net.SplitHostPort(c.Proxy.Listen)
+	bindsBothLoopbacks := host == "" || canonicalHost(host) == "127.0.0.1"
+	if !bindsBothLoopbacks || !hasOnlyIPv6(addrs) {
+		return false
+	}
+	if c.Proxy.AdvertiseHost != "" {
+		return strings.EqualFold(c.Proxy.AdvertiseHost, "localhost")
+	}
+
+	// A certificate may name only 127.0.0.1.
+	return c.Proxy.CertFile == ""
+}
+
+// hasOnlyIPv6 reports whether there are addresses besides loopback, and all of them are IPv6.
+func hasOnlyIPv6(addrs []net.Addr) bool {
+	hasIPv6 := false
+	for _, addr := range addrs {
+		network, ok := addr.(*net.IPNet)
+		if !ok || network.IP.IsLoopback() {
+			continue
+		}
+		if network.IP.To4() != nil {
+			return false
+		}
+		hasIPv6 = true
+	}
+	return hasIPv6
+}

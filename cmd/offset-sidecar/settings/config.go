@@ -46,7 +46,7 @@ type Config struct {
 	}
 	Proxy struct {
 		Listen           string
-		AdvertiseHost    string // "" = 127.0.0.1
+		AdvertiseHost    string // "" = 127.0.0.1, but see AdvertisesLocalhost
 		CertFile         string // "" means no TLS for clients
 		KeyFile          string
 		CheckACLs        bool // --client-acls upstream

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
@@ -22,8 +23,8 @@ const (
 	defaultPeer   = "127.0.0.1:7947"
 )
 
-// LookupTimeout limits each DNS lookup of a configured name.
-const LookupTimeout = 3 * time.Second
+// loopbackLookupTimeout is how long a name may take to resolve to loopback. Such names are usually in /etc/hosts.
+const loopbackLookupTimeout = 3 * time.Second
 
 // PeersConfig holds the clustering settings.
 type PeersConfig struct {
@@ -288,7 +289,7 @@ func mayBeRemote(addr string) bool {
 	if IsLoopback(host) || net.ParseIP(host) != nil {
 		return !IsLoopback(host)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), LookupTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), loopbackLookupTimeout)
 	defer cancel()
 	found, err := net.DefaultResolver.LookupHost(ctx, host)
 	return err != nil || slices.ContainsFunc(found, func(ip string) bool { return !IsLoopback(ip) })
@@ -309,7 +310,7 @@ func (p *PeersConfig) advertiseAddr(interfaces func() ([]net.Addr, error)) (stri
 	if net.ParseIP(p.Advertise) != nil {
 		return p.Advertise, nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), LookupTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), dns.LookupTimeout)
 	defer cancel()
 	found, err := net.DefaultResolver.LookupHost(ctx, p.Advertise)
 	if err != nil {

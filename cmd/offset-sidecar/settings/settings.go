@@ -105,8 +105,9 @@ var All = []Setting{
 			"Each broker gets its own port: PORT + 1 + (broker id mod 256)",
 		set: func(c *Config, v string) error { return parseListenAddr(&c.Proxy.Listen, v, false) }},
 	{Name: "advertise-clients", Arg: "HOST", EmptyMeans: map[string]string{"dev": "127.0.0.1", "run": "127.0.0.1"},
-		Usage: "host name advertised to clients; required if --listen is not on loopback",
-		set:   func(c *Config, v string) error { return parseHost(&c.Proxy.AdvertiseHost, v) }},
+		Usage: "host name advertised to clients; required if --listen is not on loopback. " +
+			"On a host with only IPv6, the default is localhost",
+		set: func(c *Config, v string) error { return parseHost(&c.Proxy.AdvertiseHost, v) }},
 	{Name: "listen-cert", Arg: "FILE",
 		Usage: "TLS certificate for --listen and the broker ports (PEM); reloaded when the file changes",
 		set:   func(c *Config, v string) error { c.Proxy.CertFile = v; return nil }},

@@ -21,6 +21,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
@@ -138,6 +139,10 @@ func (d *doctor) runChecks(ctx context.Context) {
 		d.warn("settings", settings.ExposedLoginHint,
 			"--listen %s is not on loopback: anyone who can connect uses the sidecar's upstream login",
 			d.config.Proxy.Listen)
+	}
+	if d.config.AdvertisesLocalhost() {
+		d.ok("settings", "this host has only IPv6, so set bootstrap.servers to localhost:%s; "+
+			"librdkafka cannot use 127.0.0.1 here", settings.PortOf(d.config.Proxy.Listen))
 	}
 	if d.checkLogin(ctx) {
 		d.checkUpstream(ctx)
@@ -478,7 +483,7 @@ func (d *doctor) checkPeers(ctx context.Context) {
 	var reachable, unreachable []string
 	for _, join := range d.config.Peers.Join {
 		host, port, _ := net.SplitHostPort(join)
-		lookupCtx, cancel := context.WithTimeout(ctx, settings.LookupTimeout)
+		lookupCtx, cancel := context.WithTimeout(ctx, dns.LookupTimeout)
 		found, err := net.DefaultResolver.LookupHost(lookupCtx, host)
 		cancel()
 		if err != nil {

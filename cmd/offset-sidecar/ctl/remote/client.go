@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -78,7 +79,7 @@ func (c *Client) AskSeed(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 
 // send sends a request to a broker, and once more if the broker has closed the connection, as it does with idle ones.
 func send(ctx context.Context, broker *kgo.Broker, req kmsg.Request) (kmsg.Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	ctx, cancel := dns.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 
 	resp, err := broker.Request(ctx, req)

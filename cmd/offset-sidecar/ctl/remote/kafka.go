@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -89,13 +91,29 @@ func Connect(ctx context.Context, flag, addrs string, security *auth.Config) (*K
 	}
 	k.Client = kadm.NewClient(k.Raw.Client)
 
-	pingCtx, cancel := context.WithTimeout(ctx, connectTimeout)
+	pingCtx, cancel := dns.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	if err := k.Raw.Ping(pingCtx); err != nil {
 		k.Close()
 		return nil, k.connectError(ctx, flag, seed, security, err)
 	}
+	k.lookUpBrokers(pingCtx)
 	return k, nil
+}
+
+// lookUpBrokers resolves the names of all brokers at once, so that a slow name server uses up no request's time. It
+// leaves errors to the requests that need a broker.
+func (k *Kafka) lookUpBrokers(ctx context.Context) {
+	resp, err := metadataRequest().RequestWith(ctx, k.Raw.SeedBrokers()[0])
+	if err != nil {
+		return
+	}
+
+	var addrs []string
+	for _, b := range resp.Brokers {
+		addrs = append(addrs, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
+	}
+	dns.LookupAll(ctx, addrs)
 }
 
 func clientOpts(security *auth.Config, dial auth.DialFunc) []kgo.Opt {
@@ -111,11 +129,13 @@ func clientOpts(security *auth.Config, dial auth.DialFunc) []kgo.Opt {
 
 // dialer returns a function that dials, and adds the likely fix if it cannot reach an advertised address.
 func (k *Kafka) dialer(flag string, seeds []string) auth.DialFunc {
-	dialer := &net.Dialer{Timeout: connectTimeout}
 	forwardHint := sync.OnceValue(k.brokerForwardHint)
 
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dialer.DialContext(ctx, network, addr)
+		ctx, cancel := dns.WithTimeout(ctx, connectTimeout)
+		defer cancel()
+
+		conn, err := dns.Dial(ctx, network, addr)
 		if err == nil || slices.Contains(seeds, addr) {
 			return conn, err
 		}

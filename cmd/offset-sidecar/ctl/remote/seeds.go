@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -69,7 +70,7 @@ func (s *seedList) ping(ctx context.Context, addr string, delay time.Duration) e
 	}
 	defer client.Close()
 
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := dns.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	_, err = client.SeedBrokers()[0].Request(ctx, metadataRequest())
 	return err
