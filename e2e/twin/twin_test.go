@@ -48,7 +48,7 @@ var stories = map[string]string{
 	"aged-rollout":  `franz-go cooperative 3; start; settle; age 2; settle; roll; wait 10`,
 	"aged-pause":    `librdkafka eager 3; start; settle; age 20; settle; pause 0; roll; resume`,
 	"aged-kip848":   `java kip848 2; start; settle; age 2; settle; roll; settle; roll direct; settle; roll; wait 30`,
-	"aged-rollback": `librdkafka cooperative 2; start; settle; age 2; settle; roll; settle; roll direct`,
+	"aged-rollback": `librdkafka cooperative 2; start; settle; age 2; settle; roll; roll direct 0; settle; roll direct 1`,
 }
 
 func TestStories(t *testing.T) {
@@ -101,7 +101,7 @@ func TestKnownFaultsAreFound(t *testing.T) {
 		"0.6.0": {
 			"aged-rollout":  "it forgets a time that undo could reach",
 			"aged-pause":    "it skips 10 records",
-			"aged-rollback": "longer",
+			"aged-rollback": "does not settle",
 		},
 	} {
 		t.Run(version, func(t *testing.T) {
