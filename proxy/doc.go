@@ -100,6 +100,22 @@
 // another term. A session's newer stream ends its older one, and a sidecar's newer connection ends its older one,
 // however much unread data that holds.
 //
+// # Files
+//
+//	listening            proxy, listener, brokerports, clienttls
+//	a connection         conn, requests, responses, inflight, slot, sleeper
+//	routing              route, dispatch, versions, protocols, unsupported, translate, findcoordinator, placement
+//	the data path        relayrequest, relayresponse, splice, buffers, socket_*, noacks, stray, suspend, filter
+//	brokers              brokertable, brokerstore, brokerversions, upstreams, upstreamconn, dial
+//	failing brokers      brokerwait, retry, health, outage
+//	topics               topic, topiccache, topiclist, byname
+//	group requests       session, call, calltimeout, delivery, admission, parked, joinbackoff, backend, ask, view
+//	other sidecars       forward, link, linkpause, stream, peers, peerconns, peerio
+//	our own members      clients, members, ownmember, departures, leave, silence, memberprogress, consumerprogress
+//	transactions         transactions, txnturns
+//	logins               login, nologin, acls
+//	tracing              spans, recordtraces
+//
 // # Goroutines
 //
 //	per listening socket          acceptFrom

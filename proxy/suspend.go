@@ -3,6 +3,8 @@ package proxy
 import (
 	"sync"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/suspension"
 )
 
 // While a pod, VM or laptop is suspended, or cut off from the upstream cluster, its consumer's partitions may go to
@@ -30,8 +32,7 @@ func (d *gapDetector) observe() (until time.Time) {
 	defer d.mu.Unlock()
 	now := time.Now()
 
-	// The monotonic clock stops while a machine sleeps, so the wall clock counts too.
-	gap := max(now.Sub(d.observedAt), now.Round(0).Sub(d.observedAt))
+	gap := suspension.Elapsed(d.observedAt, now)
 	if !d.observedAt.IsZero() && gap >= minSuspension {
 		d.delayUntil = now.Add(fetchDelayOnResume)
 	}

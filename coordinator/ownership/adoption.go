@@ -75,7 +75,7 @@ func (m *Machine) adoptionFailed(e *entry, err error) {
 
 	// A Leave would be denied too, and the group's requests would wait for it.
 	if api.IsDenied(err) {
-		e.claim.abandonLeftover()
+		e.claim.leftover = false
 	}
 	m.cancelAdoption(e)
 	e.migration.noteFailure(err, m.now)
@@ -112,13 +112,13 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 
 	isEmpty := m.reviewAdoption(e, owner, &r.Group)
 	if !isEmpty {
-		e.migration.notePoll(m.now)
+		e.migration.polledAt = m.now
 		return
 	}
 
 	// The offsets are final only if the claim was held throughout. Only a Read that began under it has WithConfig.
 	if !a.WithConfig || !e.claim.isHeld() {
-		e.sync.becomeKnown()
+		e.sync.phase = known
 		return
 	}
 	m.completeAdoption(e, owner, a, r)
@@ -149,7 +149,7 @@ func (m *Machine) completeAdoption(e *entry, owner Owner, a *Action, r *Result) 
 
 	// The group is imported, claimed and equal on both sides, and its members are about to rejoin.
 	e.demand.noteImport(m.now)
-	e.claim.closeGap()
+	e.claim.hadGap = false
 	e.claim.expectMembers(m.now)
 	e.sync.noteAdopted(m.now)
 	e.usage.touch(m.now)

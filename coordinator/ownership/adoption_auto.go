@@ -63,7 +63,7 @@ func (m *Machine) postponeAdoption(e *entry, err error) {
 	e.migration.watch.stopCountdown()
 
 	if !e.migration.warned {
-		e.migration.markWarned()
+		e.migration.warned = true
 		m.log(slog.LevelWarn, "upstream denies access to the group, adoption postponed", e.id,
 			"err", err, "hint", HintFor(err))
 	}
@@ -105,7 +105,7 @@ func (m *Machine) routeRelayedJoin(r *Request, owner Owner) Decision {
 		return Decision{Verdict: Relay}
 	}
 
-	e.demand.ask(intentOf(r.Body))
+	e.demand.intent = intentOf(r.Body)
 	return m.await(e, r, until)
 }
 
@@ -137,7 +137,7 @@ func (m *Machine) rejectUntilAdopted(id string, owner Owner) Decision {
 	}
 	if owner.Reason == DirectMembers {
 		p.Hint = "stop the consumers that connect directly; the sidecars then adopt the group"
-		m.entryOf(id).migration.watch.noteRejectedJoin(m.now)
+		m.entryOf(id).migration.watch.neededAt = m.now
 	}
 	return Decision{Verdict: Reject, Code: kerr.CoordinatorNotAvailable.Code, Reason: group.RejectOther, Problem: p}
 }
@@ -145,7 +145,7 @@ func (m *Machine) rejectUntilAdopted(id string, owner Owner) Decision {
 // watchMembers starts an automatic adoption once all members have come through the sidecars for AdoptAfter.
 func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 	// The sidecars have access, so the next denial is worth a warning again.
-	e.migration.clearWarned()
+	e.migration.warned = false
 
 	watch := &e.migration.watch
 	watch.noteMembers(g, m.now)

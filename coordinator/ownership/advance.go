@@ -125,7 +125,7 @@ func (m *Machine) start(e *entry, a *Action) *Action {
 func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
 	m.now = now
 	if a.Kind == ReadPending {
-		m.pendingChecks.noteEnded()
+		m.pendingChecks.inFlight--
 	}
 
 	e := m.entries[a.Group]

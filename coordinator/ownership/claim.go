@@ -200,7 +200,7 @@ func (m *Machine) noteGap(e *entry) {
 	if !e.claim.hadGap && !m.Owner(e.id).Phase.IsUpstream() {
 		m.edit(func(ed group.Editor) { putGap(ed, e.id) })
 	}
-	e.claim.openGap()
+	e.claim.hadGap = true
 }
 
 // checkLapse abandons a claim whose session may have expired. It runs before each action and each request.

@@ -19,13 +19,11 @@ const (
 )
 
 // claim is the state of the placeholder member in one group. The package comment has its transitions.
-//
-// The member is set exactly while the claim is held. Each change of phase is counted in the claimBudget.
 type claim struct {
-	phase    claimPhase
+	phase    claimPhase    // changes only in methods, which count it in the claimBudget
 	since    time.Time     // when the phase began
 	priority claimPriority // while queued
-	member   Claim
+	member   Claim         // set exactly while the claim is held
 
 	// leftover means that a placeholder of this cluster may be in the group although the claim is not held. Kafka
 	// accepts no write of ours until it is replaced or removed.
@@ -33,6 +31,7 @@ type claim struct {
 	// joined means that this activation has held the claim before.
 	joined bool
 	// hadGap means that the group may have been without a placeholder since the last Read began. See putGap.
+	// It is cleared only by a Read during which the placeholder was in the group.
 	hadGap bool
 	// fenced means that someone else took the placeholder over, and may still have it.
 	fenced bool
@@ -135,9 +134,6 @@ func (c *claim) inherit(activatedAt time.Time) {
 	c.confirmedAt = activatedAt.Add(-heartbeatInterval)
 }
 
-// abandonLeftover leaves a leftover placeholder to expire.
-func (c *claim) abandonLeftover() { c.leftover = false }
-
 // confirm renews the session from when the accepted request was sent, because its response may have been delayed.
 func (c *claim) confirm(sentAt, nextHeartbeat time.Time) {
 	c.confirmedAt = sentAt
@@ -149,18 +145,8 @@ func (c *claim) retryHeartbeat(now time.Time) { c.heartbeatAt = now.Add(heartbea
 // noteLapse discards the Reads that began before the lapse, and starts the time until the next one.
 func (c *claim) noteLapse(now time.Time, sequence uint64) {
 	c.confirmedAt = now
-	c.discardReadsBefore(sequence)
+	c.readsAfter = sequence
 }
-
-func (c *claim) discardReadsBefore(sequence uint64) { c.readsAfter = sequence }
-
-// openGap records that others may have used the group.
-func (c *claim) openGap() { c.hadGap = true }
-
-// closeGap records that the group has been read while the placeholder was in it.
-func (c *claim) closeGap() { c.hadGap = false }
-
-func (c *claim) noteRebalance() { c.rebalancing = true }
 
 // noteNotMember records the error with which the upstream cluster has refused the placeholder's member id.
 func (c *claim) noteNotMember(err error) { c.fenced = errors.Is(err, kerr.FencedInstanceID) }
@@ -169,8 +155,6 @@ func (c *claim) noteJoinRejected(err error, retryAt time.Time) {
 	c.rejection = err
 	c.retryAt = retryAt
 }
-
-func (c *claim) endJoinBackoff() { c.retryAt = time.Time{} }
 
 // noteDescription records who a Read has found in the group. Unlike a heartbeat, it does not renew a held claim.
 func (c *claim) noteDescription(g *UpstreamGroup, now time.Time) {

@@ -113,7 +113,7 @@ func (m *Machine) finishDelete(e *entry, a *Action, r *Result) {
 
 // finishDeletion records that the upstream cluster knows of the deletions that the last comparison covered.
 func (m *Machine) finishDeletion(e *entry) {
-	e.sync.clearDeletions()
+	e.sync.toDelete = nil
 
 	// Unless the phase is still known, more may have been deleted since that comparison.
 	if m.importOf(e.id).state != deleting || e.sync.phase != known {
@@ -130,7 +130,7 @@ func (m *Machine) finishDeletion(e *entry) {
 func (m *Machine) endDeletion(e *entry) bool {
 	// An earlier import, or a check in flight, may have seen the deleted offsets.
 	e.demand.expireImport()
-	e.pending.endCheck()
+	e.pending.action = nil
 	m.wake(e.id)
 
 	return m.editOrRetry(e, func(ed group.Editor) {
@@ -160,8 +160,8 @@ func (m *Machine) abandonDeletion(e *entry) bool {
 func (m *Machine) forgetGroup(id string) bool {
 	if e := m.entries[id]; e != nil {
 		// A Read in flight may still return the group's offsets.
-		e.claim.discardReadsBefore(m.nextSequence())
-		e.migration.clearFailure()
+		e.claim.readsAfter = m.nextSequence()
+		e.migration.failure = nil
 	}
 
 	return m.edit(func(ed group.Editor) {

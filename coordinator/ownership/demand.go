@@ -43,7 +43,7 @@ func intentOf(req kmsg.Request) intent {
 type demand struct {
 	// until is when the last request times out. After that, the intent and the topics mean nothing.
 	until    time.Time
-	intent   intent     // the highest among the requests that wait for an import
+	intent   intent     // the highest among the requests that wait for an import; if it is cleared, they ask again
 	topics   []string   // that the request with this intent names
 	topicIDs [][16]byte // likewise, if their names are unknown
 
@@ -59,9 +59,6 @@ type demand struct {
 // extend records that a request waits until the given time.
 func (d *demand) extend(until time.Time) { d.until = later(d.until, until) }
 
-// ask has the group read or described for a request.
-func (d *demand) ask(wanted intent) { d.intent = wanted }
-
 // askForTopics has the Read cover the topics of a request, unless one with a higher intent is waiting. A request
 // without an intent, such as a heartbeat, counts as a fetch.
 func (d *demand) askForTopics(req kmsg.Request, topics group.Topics) {
@@ -75,9 +72,6 @@ func (d *demand) askForTopics(req kmsg.Request, topics group.Topics) {
 	d.topicIDs = group.UnnamedTopics(req, topics)
 }
 
-// withdraw stops asking for a Read. Requests that still need one ask again.
-func (d *demand) withdraw() { d.intent = noIntent }
-
 // noteRead records the sequence numbers of a successful Read.
 func (d *demand) noteRead(start, end uint64) {
 	d.readStart = start
@@ -86,14 +80,14 @@ func (d *demand) noteRead(start, end uint64) {
 
 // satisfyByRead records a Read that has found no others in the group.
 func (d *demand) satisfyByRead(start, end uint64, upstreamType api.GroupType) {
-	d.withdraw()
+	d.intent = noIntent
 	d.noteRead(start, end)
 	d.upstreamType = upstreamType
 }
 
 // satisfyByDescribe records the description of a group that the upstream cluster owns.
 func (d *demand) satisfyByDescribe(end uint64) {
-	d.withdraw()
+	d.intent = noIntent
 	d.readEnd = end
 }
 

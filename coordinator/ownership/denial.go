@@ -51,7 +51,7 @@ func (m *Machine) scheduleRecheck(e *entry, record importRecord) {
 		interval = min(max(recheckEvery, hasLasted), DeniedFor)
 	}
 	if m.dueOrRevisit(e, e.obstacle.last.Add(interval)) {
-		e.obstacle.startRecheck()
+		e.obstacle.denial = rechecking
 	}
 }
 
@@ -93,7 +93,7 @@ func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 	if e.obstacle.denial == probation {
 		return m.await(e, r, until)
 	}
-	e.obstacle.startRecheck()
+	e.obstacle.denial = rechecking
 	return m.awaitImport(e, r, until)
 }
 
@@ -129,7 +129,7 @@ func (m *Machine) deny(e *entry, err error) {
 
 	// Nothing is retried, imported or mirrored until a recheck.
 	e.retry.reset()
-	e.demand.withdraw()
+	e.demand.intent = noIntent
 	m.loseClaim(e)
 	e.sync.clearBehind()
 

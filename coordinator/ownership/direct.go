@@ -116,7 +116,7 @@ func (m *Machine) heartbeatIntervalOf(e *entry) time.Duration {
 // noteRebalance handles a heartbeat that shows that someone has joined or left. The claim remains valid.
 func (m *Machine) noteRebalance(e *entry, a *Action) {
 	m.finishCheck(e, a)
-	e.claim.noteRebalance()
+	e.claim.rebalancing = true
 
 	// A Read shows who it was. During a handover that makes no difference.
 	if m.Owner(e.id).Phase == Local {
@@ -134,7 +134,7 @@ func (m *Machine) wantsHandover(e *entry) bool {
 // handOverIfAwaited starts the handover of a Local group that direct consumers have joined. It returns the new owner.
 func (m *Machine) handOverIfAwaited(e *entry) Owner {
 	if !e.claim.hasWaitingConsumers() {
-		e.migration.postponed.resetAttempts()
+		e.migration.postponed.attempts = 0
 	}
 
 	switch {
@@ -159,7 +159,7 @@ func (m *Machine) startHandover(e *entry) {
 		return
 	}
 
-	e.migration.clearFailure()
+	e.migration.failure = nil
 	m.log(slog.LevelInfo, "direct consumers have joined the group, handing it over", e.id,
 		"members", phrase.ShortList(e.claim.waiting, ", "),
 		"hint", "the sidecars adopt the group again once all its members connect through them")

@@ -34,9 +34,9 @@
 // (advance.go), so a new activation continues from the records alone (records.go, scan.go). A group's owner, import
 // state, bases and gap are replicated. Its claim is not.
 //
-// What is not replicated is in the group's entry (entry.go). Each part of that is a type whose methods are its
-// transitions, as in claim_state.go, and no other file assigns its fields. A step that finds it too early to act has
-// the entry revisited (timer.go).
+// What is not replicated is in the group's entry (entry.go). Each part of that is a type with its invariants beside its
+// fields, as in claim_state.go. Fields that must change together do so in a method. A step that finds it too early to
+// act has the entry revisited (timer.go).
 //
 // # Owner
 //

@@ -8,8 +8,6 @@ import (
 )
 
 // entry is the state of a group that the Machine is working on. Most groups have none.
-//
-// Any file may read the fields of its parts, but only the file that declares a part's type changes them.
 type entry struct {
 	id     string
 	action *Action // in flight; nil if there is none
@@ -52,7 +50,7 @@ func (m *Machine) entryOf(id string) *entry {
 		migration: migration{since: m.now},
 	}
 	if m.state.Lookup(group.GapRecord, id) != nil {
-		e.claim.openGap()
+		e.claim.hadGap = true
 	}
 
 	// This lets checkLapse notice if the previous placeholder expires before the first Read.

@@ -92,7 +92,7 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 	e.demand.expireImport()
 	if !isStopping {
 		e.pending.forgetResults()
-		e.usage.resetPhase()
+		e.usage.phase = inUse
 	}
 	m.advanceAt(e, m.now)
 }
@@ -122,7 +122,7 @@ func (m *Machine) finishExistenceCheck(e *entry, a *Action, r *Result) {
 		return
 	}
 	m.succeed(e)
-	e.usage.resetPhase()
+	e.usage.phase = inUse
 
 	// Any other cluster would lack the group without having deleted it.
 	record := m.importOf(e.id)

@@ -41,7 +41,7 @@ func (m *Machine) goesUnclaimed(e *entry) bool {
 func (m *Machine) renewOffsets(e *entry, g *UpstreamGroup) {
 	e.claim.planRenewal(g, m.now.Sub(m.scan.renewedAt[e.id]))
 	if e.usage.phase == refreshing && !g.HadMembers {
-		e.sync.becomeRewrite()
+		e.sync.phase = rewrite
 	}
 }
 
@@ -52,6 +52,6 @@ func (m *Machine) reimportDaily(e *entry) {
 	isDue := record.isImported() && m.now.Sub(time.UnixMilli(record.at)) >= RefreshEvery
 	if isDue && m.needsNoClaim(e.id) {
 		m.markStale(e, record)
-		e.sync.becomeRewrite()
+		e.sync.phase = rewrite
 	}
 }

@@ -53,12 +53,12 @@ func (m *Machine) noteMerge(e *entry, mg *merge, wanted intent) {
 		e.usage.touch(m.now)
 	}
 	if e.usage.phase == refreshing && len(mg.imports) > 0 {
-		e.usage.becomeUsedByOthers()
+		e.usage.phase = usedByOthers
 	}
 
 	if mg.facts.isTransactional && mg.isClaimed {
 		// From now on, open transactions are the group's own.
-		e.pending.forgetOffsets()
+		e.pending.offsets = nil
 	} else if isImport || len(r.Pending) > 0 {
 		m.notePending(e, r)
 	}
@@ -74,15 +74,15 @@ func (m *Machine) noteMerge(e *entry, mg *merge, wanted intent) {
 	}
 
 	if mg.isFinal() {
-		e.claim.closeGap()
+		e.claim.hadGap = false
 	} else {
-		e.claim.openGap()
+		e.claim.hadGap = true
 	}
 	e.pauses.noteRead(r)
 
 	// Until the next write, a direct consumer would start from the offset that has lost.
 	if len(mg.overwritten) > 0 {
-		e.sync.expedite()
+		e.sync.overdue = true
 	}
 }
 

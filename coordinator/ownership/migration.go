@@ -61,7 +61,7 @@ func (m *Machine) enterPhase(e *entry, owner Owner) {
 		e.obstacle.reset()
 		e.retry.reset()
 		e.pending.reset()
-		e.claim.endJoinBackoff()
+		e.claim.retryAt = time.Time{}
 	}
 	if owner.Phase == Upstream {
 		e.claim.yieldToUpstream(&m.claims, m.now)
@@ -277,7 +277,7 @@ func (m *Machine) warnIfSlow(e *entry) {
 		return
 	}
 
-	e.migration.markWarned()
+	e.migration.warned = true
 	if m.Owner(e.id).Phase == Returning {
 		m.log(slog.LevelWarn, "handover is waiting for members to give up their partitions", e.id, "members", awaited,
 			"hint", "members do that when they poll; stop any that hang, or, if no direct consumer is waiting, "+
@@ -330,14 +330,14 @@ func (m *Machine) acquirePollSlot(e *entry, interval time.Duration) bool {
 func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 	m.succeed(e)
 	followsOutage := m.now.Sub(e.migration.polledAt) >= hungAfter
-	e.migration.notePoll(m.now)
+	e.migration.polledAt = m.now
 
 	owner := m.Owner(e.id)
 	switch owner.Phase {
 	case Adopting:
 		// The members could not leave during the outage, so they are not reported as slow for it.
 		if followsOutage {
-			e.migration.restartClock(m.now)
+			e.migration.since = m.now
 		}
 		m.claimIfEmpty(e, owner, g)
 	case Upstream:
@@ -349,7 +349,7 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 func (m *Machine) reviewRelayed(e *entry, owner Owner, g *UpstreamGroup) {
 	if owner.Reason.upstreamOnly() {
 		e.demand.satisfyByDescribe(m.nextSequence())
-		e.obstacle.noteDescription(g)
+		e.obstacle.group = g
 
 		// The share or streams group has been deleted, so its id is free.
 		if !g.ExcludesClassic() {

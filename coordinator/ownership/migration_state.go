@@ -42,7 +42,7 @@ func (s *migration) enterPhase(owner Owner, now time.Time) {
 	s.polledAt = time.Time{}
 	s.awaited = ""
 	s.warned = false
-	s.postponed.forgetLateMembers()
+	s.postponed.late = nil
 	s.watch.restart()
 
 	// HandoverTimeout starts in the phase Returning, and continues in Writing.
@@ -57,12 +57,7 @@ func (s *migration) enterPhase(owner Owner, now time.Time) {
 // completeAdoption forgets all about earlier migrations.
 func (s *migration) completeAdoption(now time.Time) { *s = migration{adoptedAt: now} }
 
-// restartClock keeps the time so far from counting as a delay by members.
-func (s *migration) restartClock(now time.Time) { s.since = now }
-
 func (s *migration) noteEvicted(now time.Time) { s.evicted.begin(now) }
-
-func (s *migration) notePoll(now time.Time) { s.polledAt = now }
 
 // noteUpstreamMembers records who an adoption waits for.
 func (s *migration) noteUpstreamMembers(g *UpstreamGroup) {
@@ -70,16 +65,10 @@ func (s *migration) noteUpstreamMembers(g *UpstreamGroup) {
 	s.mixed = g.HasClassicMembers
 }
 
-func (s *migration) markWarned() { s.warned = true }
-
-func (s *migration) clearWarned() { s.warned = false }
-
 func (s *migration) noteFailure(err error, now time.Time) {
 	s.failure = err
 	s.failedAt = now
 }
-
-func (s *migration) clearFailure() { s.failure = nil }
 
 func (s *migration) noteConfigWarning(warning string, now time.Time) {
 	s.configWarning = warning
@@ -88,7 +77,7 @@ func (s *migration) noteConfigWarning(warning string, now time.Time) {
 
 // clearOutcome keeps an operator from taking the last migration's outcome for that of a new one.
 func (s *migration) clearOutcome() {
-	s.clearFailure()
+	s.failure = nil
 	s.configWarning = ""
 }
 
@@ -148,8 +137,6 @@ func (w *memberWatch) restart() {
 }
 
 func (w *memberWatch) noteStalled(names []string) { w.stalled = phrase.ShortList(names, ", ") }
-
-func (w *memberWatch) noteRejectedJoin(now time.Time) { w.neededAt = now }
 
 // hasDirectMember reports whether some member has had time to come through a sidecar, and has not.
 func (w *memberWatch) hasDirectMember(now time.Time) bool {

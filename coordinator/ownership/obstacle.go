@@ -160,7 +160,7 @@ func (m *Machine) reportUnreadable(e *entry, err error) {
 		m.log(slog.LevelWarn, "cannot check whether the group's other members have left", e.id, "err", err,
 			"hint", HintFor(err)+"; until then the sidecars do not serve the group")
 	}
-	e.obstacle.noteUnreadable(err)
+	e.obstacle.err = err
 }
 
 // reportMirrorFailure reports rejected offsets at once, and other rejections if they persist. An outage is not the
@@ -196,7 +196,7 @@ func (m *Machine) reportImportFailure(e *entry, err error) {
 	}
 
 	if m.now.Sub(o.since) >= reportAfter && m.wantsImport(e) {
-		o.markReported()
+		o.reported = true
 		m.log(slog.LevelWarn, "cannot import the group's offsets, retrying", e.id,
 			"err", err, "hint", m.waitingHint(e.id))
 	}
@@ -208,7 +208,7 @@ func (m *Machine) clearObstacle(e *entry) {
 
 	// A Read needs only the Describe ACL, so it does not show that the Read ACL has been granted.
 	if o.lacksAccess() {
-		o.startProbation()
+		o.denial = probation
 		return
 	}
 
@@ -223,7 +223,7 @@ func (m *Machine) clearObstacle(e *entry) {
 func (m *Machine) setTrouble(e *entry, trouble string) {
 	if trouble != e.obstacle.trouble {
 		m.log(slog.LevelError, "cannot mirror the group's offsets", e.id, "why", trouble)
-		e.obstacle.setTrouble(trouble)
+		e.obstacle.trouble = trouble
 	}
 }
 
@@ -231,6 +231,6 @@ func (m *Machine) setTrouble(e *entry, trouble string) {
 func (m *Machine) endTrouble(e *entry) {
 	if e.obstacle.trouble != "" {
 		m.log(slog.LevelInfo, "mirroring resumed", e.id)
-		e.obstacle.endTrouble()
+		e.obstacle.trouble = ""
 	}
 }

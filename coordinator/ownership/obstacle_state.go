@@ -51,7 +51,8 @@ type obstacle struct {
 
 	// askedAt is when a client last asked for the group.
 	askedAt time.Time
-	// trouble is why the offsets of a local group do not reach the upstream cluster.
+	// trouble is why the offsets of a local group do not reach the upstream cluster. Like askedAt, it outlasts a change
+	// of kind.
 	trouble string
 }
 
@@ -149,28 +150,8 @@ func (o *obstacle) becomeDenied(err error, now time.Time, sequence uint64) {
 	o.trouble = ""
 }
 
-func (o *obstacle) startRecheck() { o.denial = rechecking }
-
-func (o *obstacle) startProbation() { o.denial = probation }
-
 // becomeBlocked records that others have the group. The kind must be one that blocks.
 func (o *obstacle) becomeBlocked(kind obstacleKind, g *UpstreamGroup, now time.Time) {
 	o.observe(kind, now)
 	o.group = g
 }
-
-// noteUnreadable records why the sidecars cannot check whether the others have left.
-func (o *obstacle) noteUnreadable(err error) { o.err = err }
-
-func (o *obstacle) noteReadable() { o.err = nil }
-
-// noteDescription keeps the description of a share or streams group for the consumer's request that waits for it.
-func (o *obstacle) noteDescription(g *UpstreamGroup) { o.group = g }
-
-func (o *obstacle) noteAsked(now time.Time) { o.askedAt = now }
-
-func (o *obstacle) markReported() { o.reported = true }
-
-func (o *obstacle) setTrouble(trouble string) { o.trouble = trouble }
-
-func (o *obstacle) endTrouble() { o.trouble = "" }

@@ -59,7 +59,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 
 	kind := obstacleOf(g)
 	e.obstacle.becomeBlocked(kind, g, m.now)
-	e.obstacle.noteReadable()
+	e.obstacle.err = nil
 
 	joinWaits := m.wantsImport(e) && e.demand.intent.joins()
 	reason, canJoinOthers := relayReason(e.demand.intent, r)
@@ -81,7 +81,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 // after a backoff.
 func (m *Machine) stopMirroring(e *entry, read *Action) {
 	m.unclaim(e)
-	e.claim.openGap()
+	e.claim.hadGap = true
 
 	m.skipChanges(e)
 	m.invalidate(e)
@@ -147,7 +147,7 @@ func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
 	case g.Type == api.StreamsGroup:
 		m.log(slog.LevelInfo, "classic consumer is joining an empty streams group, relaying its requests", e.id)
 	case reason == DirectMembers:
-		e.migration.clearFailure()
+		e.migration.failure = nil
 		m.log(slog.LevelInfo, "group has members upstream, relaying its requests", e.id,
 			"members", phrase.ShortList(g.Members, ", "),
 			"hint", "the sidecars adopt the group once all its members connect through them")
@@ -173,7 +173,7 @@ func (m *Machine) reportOthers(e *entry) {
 	if o.reported {
 		return
 	}
-	o.markReported()
+	o.reported = true
 	who := strings.Join(o.group.Members, ", ")
 	if o.kind == otherSidecars {
 		m.log(slog.LevelWarn, "group is claimed by other sidecars", e.id, "sidecars", who, "hint", o.group.shareHint())
@@ -216,8 +216,8 @@ func rejectForOthers(kind obstacleKind, g *UpstreamGroup, req kmsg.Request) Deci
 // the refusal.
 func (m *Machine) rejectOtherType(e *entry, join intent, g *UpstreamGroup) Decision {
 	e.obstacle.becomeBlocked(otherType, g, m.now)
-	e.obstacle.markReported()
-	e.obstacle.noteAsked(m.now)
+	e.obstacle.reported = true
+	e.obstacle.askedAt = m.now
 	m.advanceSoon(e)
 
 	code := kerr.GroupIDNotFound.Code

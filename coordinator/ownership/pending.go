@@ -229,13 +229,13 @@ func (m *Machine) startPendingCheck(e *entry, req *kmsg.OffsetFetchRequest) {
 		Topics:   slices.Concat(committed, hidden, group.TopicsOf(req, m.cfg.Topics)),
 		TopicIDs: group.UnnamedTopics(req, m.cfg.Topics),
 	})
-	e.pending.startCheck(a)
-	m.pendingChecks.noteStarted()
+	e.pending.action = a
+	m.pendingChecks.inFlight++
 }
 
 // finishReadPending applies the result of a check. If it cannot, the waiting fetch starts another.
 func (m *Machine) finishReadPending(e *entry, r *Result) {
-	e.pending.endCheck()
+	e.pending.action = nil
 	m.advanceSoon(e)
 
 	if api.IsDenied(r.Err) {
@@ -252,8 +252,8 @@ func (m *Machine) finishReadPending(e *entry, r *Result) {
 		return
 	}
 	m.notePending(e, r)
-	e.pending.completeCheck(m.nextSequence())
-	m.pendingChecks.noteSuccess(m.now)
+	e.pending.sequence = m.nextSequence()
+	m.pendingChecks.succeededAt = m.now
 	m.wake(e.id)
 }
 

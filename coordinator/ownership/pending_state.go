@@ -19,9 +19,11 @@ type pending struct {
 	checked map[string]bool
 	hidden  []string // the topics that the last check could not see, for lack of an ACL
 
-	action    *Action // a ReadPending; it runs beside the entry's other actions, which may take seconds
+	// action is the ReadPending whose result counts, or nil. It runs beside the entry's other actions, which may take
+	// seconds.
+	action    *Action
 	checkedAt time.Time
-	sequence  uint64    // when the last check ended
+	sequence  uint64    // when the last check ended; the fetches that were waiting then may use its result
 	retryAt   time.Time // no check is made until then
 }
 
@@ -38,14 +40,6 @@ func (p *pending) isChecked(topic string, now time.Time) bool {
 	isFinal, wasChecked := p.checked[topic]
 	return wasChecked && (isFinal || now.Sub(p.checkedAt) < ImportValidFor)
 }
-
-func (p *pending) startCheck(a *Action) { p.action = a }
-
-// endCheck allows the next check. If one is still in flight, its result is ignored.
-func (p *pending) endCheck() { p.action = nil }
-
-// completeCheck lets the fetches that were waiting at this sequence number use the result.
-func (p *pending) completeCheck(sequence uint64) { p.sequence = sequence }
 
 // pauseChecks lets fetches go ahead without a check for PendingRetry.
 func (p *pending) pauseChecks(now time.Time) { p.retryAt = now.Add(PendingRetry) }
@@ -102,8 +96,6 @@ func (p *pending) noteCheckedTopics(r *Result, topics group.Topics) {
 	}
 }
 
-func (p *pending) forgetOffsets() { p.offsets = nil }
-
 // forgetResults is like reset, but keeps a check that is in flight.
 func (p *pending) forgetResults() { *p = pending{action: p.action} }
 
@@ -116,9 +108,3 @@ type pendingChecks struct {
 }
 
 func (c *pendingChecks) atLimit() bool { return c.inFlight >= maxUrgent }
-
-func (c *pendingChecks) noteStarted() { c.inFlight++ }
-
-func (c *pendingChecks) noteEnded() { c.inFlight-- }
-
-func (c *pendingChecks) noteSuccess(now time.Time) { c.succeededAt = now }

@@ -46,10 +46,6 @@ func (p *postponement) startAsking(now time.Time) { p.asking.begin(now) }
 
 func (p *postponement) stopAsking() { p.asking.end() }
 
-func (p *postponement) forgetLateMembers() { p.late = nil }
-
-func (p *postponement) resetAttempts() { p.attempts = 0 }
-
 // postponeIfLate postpones the automatic handover of a KIP-848 group once its time is up.
 func (m *Machine) postponeIfLate(e *entry) {
 	postponed := &e.migration.postponed

@@ -164,7 +164,7 @@ func (m *Machine) CopyOffsets(now time.Time, id string) *group.OffsetCopy {
 	}
 
 	if len(e.sync.changes) > 0 || e.sync.phase == overflowed {
-		e.sync.expedite()
+		e.sync.overdue = true
 	}
 	return &group.OffsetCopy{Pending: unmirrored}
 }

@@ -45,8 +45,6 @@ func (r *retry) noteFailure(a *Action, err error, now time.Time) {
 	r.isPartial = false
 }
 
-func (r *retry) markPartial() { r.isPartial = true }
-
 // noteDiskFull counts as a failed Read, so that the next successful one ends the backoff.
 func (r *retry) noteDiskFull(now time.Time) {
 	*r = retry{failures: r.failures + 1, since: now, last: now, kind: Read, err: errDiskFull}

@@ -195,7 +195,7 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 		return m.awaitOrTimeout(e, r)
 	}
 	if m.isRefused(e, r.Body) {
-		e.obstacle.noteAsked(m.now)
+		e.obstacle.askedAt = m.now
 		code := kerr.GroupAuthorizationFailed.Code
 		return Decision{Verdict: Reject, Code: code, Reason: group.RejectOther, Problem: importRequired}
 	}

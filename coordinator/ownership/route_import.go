@@ -63,14 +63,14 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	}
 
 	e := m.entryOf(r.Group)
-	e.obstacle.noteAsked(m.now)
+	e.obstacle.askedAt = m.now
 
 	if r.Wait.precedes(e.demand.readEnd) && !m.isActiveTransactional(e.id) {
 		decision, decided := m.routeAfterRead(e, wanted, record)
 		if decided {
 			// A blocked group would otherwise be polled for a request that no longer waits.
 			if e.isBlocked() && e.demand.intent == wanted {
-				e.demand.withdraw()
+				e.demand.intent = noIntent
 			}
 			return decision
 		}
@@ -120,7 +120,7 @@ func (m *Machine) goAhead(e *entry) Decision {
 func (m *Machine) awaitImport(e *entry, r *Request, until time.Time) Decision {
 	// The intent of requests that have timed out must not take precedence over this one's.
 	if !m.isAwaited(e) {
-		e.demand.withdraw()
+		e.demand.intent = noIntent
 	}
 	e.demand.askForTopics(r.Body, m.cfg.Topics)
 

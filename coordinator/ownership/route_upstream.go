@@ -63,7 +63,7 @@ func (m *Machine) handOverToStreams(r *Request) Decision {
 
 	started := m.setOwner(e, Owner{Returning, StreamsProtocol})
 	if started {
-		e.migration.clearFailure()
+		e.migration.failure = nil
 		m.log(slog.LevelInfo, "migrating group to the upstream cluster", e.id, "client", r.ClientID,
 			"why", "it is becoming a streams group, which only the upstream cluster can serve")
 	}
@@ -105,7 +105,7 @@ func (m *Machine) routeAfterDescribe(r *Request) Decision {
 
 	ticket := m.takeTicket(r)
 	if e.demand.readEnd < ticket {
-		e.demand.ask(wanted)
+		e.demand.intent = wanted
 		return m.awaitOrTimeout(e, r)
 	}
 
@@ -193,7 +193,7 @@ func (m *Machine) rejectForPlaceholder(r *Request, owner Owner, g *UpstreamGroup
 	if owner.Phase != Local || m.mayImport(r.Group) {
 		e := m.entryOf(r.Group)
 		e.obstacle.becomeBlocked(otherSidecars, g, m.now)
-		e.obstacle.noteAsked(m.now)
+		e.obstacle.askedAt = m.now
 		m.reportOthers(e)
 		m.advanceSoon(e)
 	}

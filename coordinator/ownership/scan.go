@@ -43,8 +43,6 @@ type scan struct {
 	renewedAt map[string]time.Time // when the placeholder joined each memberless group; cleared daily
 }
 
-func (s *scan) continueAt(at time.Time) { s.dueAt = at }
-
 func (s *scan) noteUntracked(id string) { s.untracked[id] = true }
 
 func (s *scan) noteTracked(id string) { delete(s.untracked, id) }
@@ -122,7 +120,7 @@ func (m *Machine) tickScan() {
 		s.periodicAt = m.now.Add(scanInterval)
 		m.periodicWork()
 	}
-	s.continueAt(s.periodicAt)
+	s.dueAt = s.periodicAt
 
 	switch {
 	case s.lapse.holds && !m.cfg.DiskFull():
@@ -131,7 +129,7 @@ func (m *Machine) tickScan() {
 		// The disk is full. Only a stop cannot wait for free space.
 	case s.complete:
 		if isStopping && len(s.backlog) > 0 {
-			s.continueAt(m.now.Add(changeDelay))
+			s.dueAt = m.now.Add(changeDelay)
 		}
 	case isStopping, m.now.Sub(m.startedAt) >= scanDelay && m.cfg.UpstreamID() != "":
 		m.continueScanWalk()
@@ -141,18 +139,18 @@ func (m *Machine) tickScan() {
 // continueLapseWalk marks the next groups stale, unless that would delay other records.
 func (m *Machine) continueLapseWalk() {
 	if m.cfg.LogBusy() {
-		m.scan.continueAt(m.now.Add(scanBusyPause))
+		m.scan.dueAt = m.now.Add(scanBusyPause)
 		return
 	}
 
-	m.scan.continueAt(m.now.Add(scanPause))
+	m.scan.dueAt = m.now.Add(scanPause)
 	m.edit(m.markSomeStale)
 }
 
 // continueScanWalk looks for work in the next groups.
 func (m *Machine) continueScanWalk() {
 	s := &m.scan
-	s.continueAt(m.now.Add(scanPause))
+	s.dueAt = m.now.Add(scanPause)
 
 	s.complete = m.walkSome(m.scanGroup)
 	if s.complete {
@@ -226,7 +224,7 @@ func (m *Machine) scanGroup(id string) (weight int) {
 		}
 	case m.now.Sub(usedAt) < m.cfg.IdleAfter:
 		if e := m.track(id); e != nil {
-			e.usage.backdate(usedAt)
+			e.usage.at = usedAt
 		}
 	case m.isMirrored(id):
 		m.scan.backlog = append(m.scan.backlog, id)
@@ -273,7 +271,7 @@ func (m *Machine) dailyWork() {
 
 	for _, e := range m.entries {
 		m.invalidate(e)
-		e.sync.becomeRewrite()
+		e.sync.phase = rewrite
 	}
 	m.advanceAll()
 }
@@ -289,7 +287,7 @@ func (m *Machine) startBacklog(limit int) (started int) {
 		}
 
 		if e := m.track(id); e != nil {
-			e.usage.becomeLongUnused()
+			e.usage.phase = longUnused
 			started++
 		}
 	}
@@ -307,7 +305,7 @@ func (m *Machine) startExistenceChecks(limit int) (started int) {
 		}
 
 		if e := m.track(id); e != nil {
-			e.usage.startExistenceCheck()
+			e.usage.phase = checkingExistence
 			started++
 		}
 	}
@@ -330,7 +328,7 @@ func (m *Machine) startRefreshes(limit int) {
 		}
 
 		if e := m.track(oldest.id); e != nil {
-			e.usage.startRefresh()
+			e.usage.phase = refreshing
 			started++
 		}
 	}

@@ -44,7 +44,7 @@ func (l *load) nextRound() { *l = load{round: l.round + 1, previous: l.current} 
 func (l *load) addCommit(s *syncState) {
 	l.current += intervalPerOffset
 	if s.loadRound != l.round {
-		s.enterLoadRound(l.round)
+		s.loadRound = l.round
 		l.current += intervalPerGroup
 	}
 }
@@ -107,8 +107,6 @@ type pacing struct {
 	dueAt  time.Time // when dispatch must run again; zero if only an event can free a slot
 }
 
-func (p *pacing) dispatchAt(at time.Time) { p.dueAt = at }
-
 // reserve charges the work on one group to the pace. If it is too early, it reports false and schedules a dispatch.
 func (p *pacing) reserve(offsets int, now time.Time) bool {
 	if !now.Before(p.until) {
@@ -117,7 +115,7 @@ func (p *pacing) reserve(offsets int, now time.Time) bool {
 
 	start := later(p.nextAt, now.Add(-paceBurst))
 	if start.After(now) {
-		p.dispatchAt(start)
+		p.dueAt = start
 		return false
 	}
 	p.nextAt = start.Add(pacePerGroup + time.Duration(offsets)*pacePerOffset)

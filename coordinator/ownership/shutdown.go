@@ -15,10 +15,10 @@ func (m *Machine) ReleaseAll(now time.Time) {
 	for _, e := range m.entries {
 		e.retry.reset()
 		if e.obstacle.kind == denied {
-			e.obstacle.startProbation()
+			e.obstacle.denial = probation
 		}
 		if e.sync.transactions.uncopied {
-			e.sync.transactions.cancelCopy()
+			e.sync.transactions.uncopied = false
 			m.invalidate(e)
 		}
 	}
@@ -27,13 +27,13 @@ func (m *Machine) ReleaseAll(now time.Time) {
 	// These groups may have unwritten commits, and the others may have left by now.
 	for id := range m.scan.untracked {
 		if e := m.track(id); e != nil {
-			e.usage.becomeUsedByOthers()
+			e.usage.phase = usedByOthers
 		}
 	}
 
 	m.advanceAll()
 	if m.cfg.Enabled() {
-		m.scan.continueAt(now)
+		m.scan.dueAt = now
 	}
 }
 

@@ -50,7 +50,7 @@ func (m *Machine) scheduleWrite(e *entry) {
 
 	// An older version that became active would hand a transactional group over without its changes.
 	if e.sync.overdue || m.Owner(e.id).Transactional() {
-		e.sync.expedite()
+		e.sync.overdue = true
 		m.advanceSoon(e)
 	}
 
@@ -93,7 +93,7 @@ func (m *Machine) Flush(now time.Time) {
 			m.advanceAt(e, now)
 		}
 	}
-	m.pacing.dispatchAt(now)
+	m.pacing.dueAt = now
 }
 
 // Flushed reports whether every group has been written since the last Flush, or cannot be for now.
@@ -216,7 +216,7 @@ func (m *Machine) findChanges(e *entry, a *Action, r *Result) {
 		// Without a claim, others can commit at any time, so the comparison is soon outdated.
 		comparedWithoutClaim := e.sync.phase != known && !e.claim.isHeld()
 		if comparedWithoutClaim || isDeleting {
-			e.sync.expedite()
+			e.sync.overdue = true
 		}
 	} else if !e.sync.hasBatch() {
 		e.sync.noteNoDifference()
@@ -227,7 +227,7 @@ func (m *Machine) findChanges(e *entry, a *Action, r *Result) {
 			m.mirrorSucceeded(e)
 		}
 	}
-	e.sync.becomeKnown()
+	e.sync.phase = known
 }
 
 // noteCopiedTransactions schedules another Read if this one may have missed the outcome of a transaction.
@@ -276,12 +276,12 @@ func (m *Machine) addDifferences(e *entry, r *Result) {
 	}
 
 	if m.importOf(e.id).state != deleting {
-		e.sync.clearDeletions()
+		e.sync.toDelete = nil
 		return
 	}
 
 	// Deleted offsets are first overwritten with -1, which needs no DELETE ACL.
-	e.sync.planDeletions(slices.SortedFunc(maps.Keys(onlyUpstream), group.Partition.Compare))
+	e.sync.toDelete = slices.SortedFunc(maps.Keys(onlyUpstream), group.Partition.Compare)
 	for _, p := range e.sync.toDelete {
 		if onlyUpstream[p].Offset >= 0 {
 			m.addChange(e, p, change{force: true})

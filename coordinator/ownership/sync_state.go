@@ -90,10 +90,6 @@ func (s *syncState) overflow() {
 	}
 }
 
-func (s *syncState) becomeRewrite() { s.phase = rewrite }
-
-func (s *syncState) becomeKnown() { s.phase = known }
-
 // noteCompared records the times of a Read that has found no other members.
 func (s *syncState) noteCompared(sentAt, now time.Time) {
 	s.vacantAt = sentAt
@@ -102,7 +98,7 @@ func (s *syncState) noteCompared(sentAt, now time.Time) {
 
 // noteAdopted records that all local offsets have just been replaced by the upstream ones.
 func (s *syncState) noteAdopted(now time.Time) {
-	s.becomeKnown()
+	s.phase = known
 	s.readAt = now
 }
 
@@ -115,11 +111,6 @@ func (s *syncState) noteNoDifference() {
 func (s *syncState) markBehind(now time.Time) { s.behind.begin(now) }
 
 func (s *syncState) clearBehind() { s.behind.end() }
-
-// expedite has the next batch start without waiting for writeInterval.
-func (s *syncState) expedite() { s.overdue = true }
-
-func (s *syncState) enterLoadRound(round uint64) { s.loadRound = round }
 
 // addChange adds a partition to the changes, and reports whether it is new there. One that is not keeps its earliest
 // sequence number, so that requests still wait for the commits that preceded them.
@@ -141,16 +132,12 @@ func (s *syncState) addChange(p group.Partition, c change) (isNew bool) {
 func (s *syncState) dropChanges() {
 	s.changes = nil
 	s.batch = nil
-	s.clearDeletions()
+	s.toDelete = nil
 }
-
-func (s *syncState) planDeletions(partitions []group.Partition) { s.toDelete = partitions }
 
 func (s *syncState) cancelDeletions(isCancelled func(group.Partition) bool) {
 	s.toDelete = slices.DeleteFunc(s.toDelete, isCancelled)
 }
-
-func (s *syncState) clearDeletions() { s.toDelete = nil }
 
 // startBatch turns the changes into the batch.
 func (s *syncState) startBatch(sequence uint64) {
@@ -163,8 +150,6 @@ func (s *syncState) startBatch(sequence uint64) {
 	s.overdue = false
 }
 
-func (s *syncState) markBatchChecked() { s.batchChecked = true }
-
 func (s *syncState) removeFromBatch(p group.Partition) { delete(s.batch, p) }
 
 // omitMetadata has a partition of the batch written again, without its metadata.
@@ -173,9 +158,6 @@ func (s *syncState) omitMetadata(p group.Partition) {
 	c.noMetadata = true
 	s.batch[p] = c
 }
-
-// limitWrites sets the size in bytes of the group's later Writes.
-func (s *syncState) limitWrites(size int) { s.writeBytes = size }
 
 // noteDeniedTopic records that the batch skips a topic for lack of an ACL. That replaces any other reason.
 func (s *syncState) noteDeniedTopic(topic string) {
@@ -200,18 +182,11 @@ func (s *syncState) endBatch(now time.Time) {
 
 // transactionState tracks whether the local copies of a transactional group's offsets are up to date.
 type transactionState struct {
-	noneAccepted bool      // the group has just become transactional, and the upstream cluster has accepted no commit
+	noneAccepted bool      // the group has just become transactional, and Kafka has certainly accepted no commit
 	uncopied     bool      // the outcome of some transactions has yet to be copied
 	copyAt       time.Time // when to read the group for that
 	lastCommitAt time.Time
 }
-
-func (t *transactionState) awaitFirstCommit() { t.noneAccepted = true }
-
-// notePossibleCommit records that the upstream cluster has accepted a commit, or may have.
-func (t *transactionState) notePossibleCommit() { t.noneAccepted = false }
-
-func (t *transactionState) noteCommit(now time.Time) { t.lastCommitAt = now }
 
 // scheduleCopy calls for a Read, no earlier than the given time.
 func (t *transactionState) scheduleCopy(earliest time.Time) {
@@ -224,5 +199,3 @@ func (t *transactionState) noteCopied(next time.Time) {
 	t.uncopied = false
 	t.copyAt = next
 }
-
-func (t *transactionState) cancelCopy() { t.uncopied = false }

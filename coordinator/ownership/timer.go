@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/google/btree"
+	"github.com/offset-sidecar/offset-sidecar/internal/suspension"
 )
 
 // Each entry has one timer. Machine.advance clears it, and every step that finds it too early to act sets it again, so
@@ -64,11 +65,8 @@ func (m *Machine) setTimer(e *entry, at time.Time) {
 	m.timers.ReplaceOrInsert(e)
 }
 
-// elapsed returns the time since then by whichever clock has advanced more. The monotonic clock stops while the machine
-// sleeps, and the wall clock may be set back.
-func (m *Machine) elapsed(then time.Time) time.Duration {
-	return max(m.now.Sub(then), m.now.Round(0).Sub(then))
-}
+// elapsed returns the time since then, including any in which the machine slept.
+func (m *Machine) elapsed(then time.Time) time.Duration { return suspension.Elapsed(then, m.now) }
 
 // earlier returns the earlier of two times, where the zero time means never.
 func earlier(a, b time.Time) time.Time {

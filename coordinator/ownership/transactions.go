@@ -164,7 +164,7 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 	if !m.edit(func(ed group.Editor) { putOwner(ed, e.id, next) }) {
 		return false
 	}
-	e.sync.transactions.awaitFirstCommit()
+	e.sync.transactions.noneAccepted = true
 
 	// Every commit must become a copy. Those that are upstream already do so at once, because writing them again might
 	// have to wait for the placeholder to join. The others become copies when they are written.
@@ -210,7 +210,7 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 	}
 
 	if !m.isCurrent(e.id, record) && !m.wasJustImported(e) {
-		e.demand.ask(max(e.demand.intent, toCommit))
+		e.demand.intent = max(e.demand.intent, toCommit)
 		return m.awaitOrTimeout(e, r)
 	}
 
@@ -292,7 +292,7 @@ func (m *Machine) Committed(now time.Time, r *Request, as Claim, resp *kmsg.TxnO
 
 	// The commit may still arrive. A new member id keeps it out of the producer's next transaction.
 	if resp == nil {
-		e.sync.transactions.notePossibleCommit()
+		e.sync.transactions.noneAccepted = false
 		if as.MemberID == e.claim.member.MemberID {
 			m.loseClaim(e)
 			m.advanceSoon(e)
@@ -302,7 +302,7 @@ func (m *Machine) Committed(now time.Time, r *Request, as Claim, resp *kmsg.TxnO
 
 	anyAccepted := api.HasError(resp, 0)
 	if anyAccepted {
-		e.sync.transactions.notePossibleCommit()
+		e.sync.transactions.noneAccepted = false
 	}
 
 	// Such an error is about the placeholder, not the client. It is to be expected if the placeholder has rejoined.
@@ -344,7 +344,7 @@ func (m *Machine) routeAgain(r *Request) Decision {
 // noteTransaction counts a transactional commit as a use of the group, and schedules a copy of its outcome.
 func (m *Machine) noteTransaction(e *entry, member string) {
 	transactions := &e.sync.transactions
-	transactions.noteCommit(m.now)
+	transactions.lastCommitAt = m.now
 	if !transactions.uncopied && m.lifecycle != releasing {
 		transactions.scheduleCopy(m.now.Add(min(m.cfg.MirrorEvery, time.Second)))
 		m.advanceAt(e, transactions.copyAt)

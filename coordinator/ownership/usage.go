@@ -26,20 +26,6 @@ type usage struct {
 // touch records that the group was used at the given time.
 func (u *usage) touch(at time.Time) { *u = usage{at: at, phase: inUse} }
 
-// backdate sets the time of a use that precedes this activation.
-func (u *usage) backdate(at time.Time) { u.at = at }
-
-func (u *usage) becomeLongUnused() { u.phase = longUnused }
-
-func (u *usage) becomeUsedByOthers() { u.phase = usedByOthers }
-
-func (u *usage) startRefresh() { u.phase = refreshing }
-
-func (u *usage) startExistenceCheck() { u.phase = checkingExistence }
-
-// resetPhase ends any of those phases, without counting as a use.
-func (u *usage) resetPhase() { u.phase = inUse }
-
 // isUnused reports whether a group without members is due to be released. If not, the entry is revisited when it is.
 func (m *Machine) isUnused(e *entry) bool {
 	if e.usage.phase != inUse {

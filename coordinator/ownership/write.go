@@ -51,7 +51,7 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 
 	// If a topic has been recreated, the offsets of the old one must not be written to it.
 	if !e.sync.batchChecked {
-		e.sync.markBatchChecked()
+		e.sync.batchChecked = true
 		if topics := m.staleTopicsOfBatch(e); len(topics) > 0 {
 			return &Action{Kind: Check, Topics: topics}
 		}
@@ -190,7 +190,7 @@ func (m *Machine) applyWriteCodes(
 				e.sync.noteRejection(kerr.UnknownTopicOrPartition)
 			}
 		case code == kerr.InvalidCommitOffsetSize.Code && len(sent) > 1:
-			e.sync.limitWrites(size / 2)
+			e.sync.writeBytes = size / 2
 			continue
 		case tooLarge && o.Metadata != "":
 			e.sync.omitMetadata(o.Partition)
@@ -261,7 +261,7 @@ func (m *Machine) offsetsRejected(e *entry) {
 func (m *Machine) retryRejected(e *entry) {
 	err := e.sync.rejected
 	m.failAfterResponse(e, &Action{Kind: Write, startedAt: m.now}, err)
-	e.retry.markPartial()
+	e.retry.isPartial = true
 	m.invalidate(e)
 
 	if isTopicDenied(err) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/suspension"
 )
 
 const (
@@ -60,8 +62,5 @@ func (p *pulse) takeMissed() bool {
 	return missed
 }
 
-// timeSince is time.Since by whichever clock has advanced more. The monotonic clock stops while the machine sleeps, and
-// the wall clock may be set back.
-func timeSince(then time.Time) time.Duration {
-	return max(time.Since(then), time.Since(then.Round(0)))
-}
+// timeSince is time.Since, including any time in which the machine slept.
+func timeSince(then time.Time) time.Duration { return suspension.Elapsed(then, time.Now()) }
