@@ -46,7 +46,7 @@ func componentFiles(parts []componentPart) map[string]string {
 	}
 	add := func(name string, document *yaml.Node) { files[name] += "---\n" + defaultStyle.encode(document, 0) }
 	for _, part := range parts {
-		add(part.Name+".sidecar.yaml", part.Sidecar)
+		add(part.Name+".sidecar.yaml", withoutComments(part.Sidecar))
 		for _, object := range part.Objects {
 			add(part.Name+".objects.yaml", object)
 		}
@@ -54,10 +54,20 @@ func componentFiles(parts []componentPart) map[string]string {
 			add(part.Name+".edits.yaml", toNode(part.Edits))
 		}
 		if part.Application != nil {
-			add(part.Name+".application.yaml", part.Application)
+			add(part.Name+".application.yaml", withoutComments(part.Application))
 		}
 	}
 	return files
+}
+
+// withoutComments returns a copy of a patch that has no comments. Kustomize fails to print those that it has merged
+// into a mapping in flow style.
+func withoutComments(node *yaml.Node) *yaml.Node {
+	copied := &yaml.Node{Kind: node.Kind, Style: node.Style, Tag: node.Tag, Value: node.Value}
+	for _, child := range node.Content {
+		copied.Content = append(copied.Content, withoutComments(child))
+	}
+	return copied
 }
 
 // generatedFiles returns the paths of an earlier component in dir. It fails if dir has other manifests.

@@ -109,33 +109,33 @@ func TestUpgradeChangesOneLine(t *testing.T) {
 	expect(t, generate(t, first, "--image=sidecar:2"), strings.Replace(first, "sidecar:1", "sidecar:2", 1))
 }
 
-func FuzzOutputMeansWhatTheObjectsSay(f *testing.F) {
-	f.Add(handWritten, uint8(3))
-	f.Add(bare+"...\n---\n---\na: &a [b]\nc:\n- - *a\n  - |+\n    d\n\n---", uint8(1))
-	f.Fuzz(func(t *testing.T, content string, every uint8) {
+// valuesBelow returns a node and all values in it.
+func valuesBelow(node *yaml.Node) []*yaml.Node {
+	all := []*yaml.Node{node}
+	for _, e := range entriesOf(node) {
+		all = append(all, valuesBelow(e.value)...)
+	}
+	return all
+}
+
+func TestOutputHasAnySingleChange(t *testing.T) {
+	const content = handWritten + "...\n---\n---\na: &a [b]\nc:\n- - *a\n  - |+\n    d\n\n---"
+	for i := 0; ; i++ {
 		file := &manifestFile{origins: map[*yaml.Node]*origin{}}
-		if file.parse("in.yaml", []byte(content)) != nil {
+		if err := file.parse("in.yaml", []byte(content)); err != nil {
+			t.Fatal(err)
+		}
+		var values []*yaml.Node
+		for _, document := range file.documents {
+			values = append(values, valuesBelow(root(document))...)
+		}
+		if i == len(values) {
 			return
 		}
-		count := 0
-		var change func(*yaml.Node)
-		change = func(node *yaml.Node) {
-			for _, e := range entriesOf(node) {
-				change(e.value)
-			}
-			count++
-			isChosen := count%(int(every)+1) == 0
-			if isChosen && node.Kind == yaml.ScalarNode {
-				setText(node, "changed")
-			} else if isChosen && node.Kind == yaml.MappingNode {
-				merge(node, mapping("added", textNode("value")))
-			}
-		}
-		for _, document := range file.documents {
-			change(root(document))
-			if !parsesTo(file.origins[document].style.encode(document, 0), root(document)) {
-				return // the encoder itself cannot write this
-			}
+		if node := values[i]; node.Kind == yaml.ScalarNode {
+			setText(node, "needs: quotes")
+		} else {
+			node.Content = append(node.Content, textNode("more"), textNode("text"))
 		}
 
 		var out strings.Builder
@@ -145,7 +145,7 @@ func FuzzOutputMeansWhatTheObjectsSay(f *testing.F) {
 			return new(aliasExpander).expand(got) == nil && equal(root(got), root(want))
 		})
 		if !isSame {
-			t.Errorf("%q became %q (%v)", content, &out, err)
+			t.Errorf("wrong output after a change in line %d (%v):\n%s", values[i].Line, err, &out)
 		}
-	})
+	}
 }

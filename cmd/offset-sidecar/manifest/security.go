@@ -125,8 +125,7 @@ func (w *workload) hasCredentials() bool {
 		if loginSwitchedOff.matches(s.name + "=" + s.value) {
 			return false
 		}
-		isOptional := text(s.node, "valueFrom", "secretKeyRef", "optional") == "true"
-		isSet := s.value != "" || (s.hidden && !isOptional)
+		isSet := s.value != "" || (s.hidden && !s.isOptional())
 		if property, _ := loginName.find(s.name); isSet && !w.isForOtherCluster(s) {
 			has[property] = true
 		}
@@ -202,7 +201,8 @@ func (w *workload) suggestProperties() []string {
 	for _, property := range slices.Sorted(maps.Keys(properties)) {
 		lines = append(lines, property+"="+properties[property])
 	}
-	if content := strings.Join(lines, ""); strings.Contains(content, "${env:") || strings.Contains(content, placeholder) {
+	content := strings.Join(lines, "")
+	if strings.Contains(content, "${env:") || strings.Contains(content, placeholder) {
 		lines = append(lines, "config.providers=env",
 			"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider")
 	}

@@ -59,6 +59,16 @@ func (s source) envEntry(name, key string) *yaml.Node {
 
 func (s *setting) isSecret() bool { return s.from.kind == "Secret" }
 
+// isOptional reports whether the container starts even if the variable's key does not exist.
+func (s *setting) isOptional() bool {
+	for _, ref := range pairs(nodeAt(s.node, "valueFrom")) {
+		if text(ref, "optional") == "true" {
+			return true
+		}
+	}
+	return false
+}
+
 // variableNames returns the variables to set in order to override s. For hidden ones, these are the most common names.
 func (s *setting) variableNames() []string {
 	if s.kind == hiddenVariables {

@@ -140,21 +140,36 @@ func (w *workload) borrowUpstream() error {
 
 	for _, s := range filter(variables, w.upstreamFrom.include) {
 		w.borrowDefinition(s.name, variables)
-		switch {
-		case s.hidden:
-			w.note("The sidecar takes %s from %s. The input does not show its value, so check that it is set.",
-				s.name, s.from)
-		case s.from.name != "":
-			w.note("The sidecar takes %s from %s.", s.name, s.from)
-		case w.Component:
-			w.warn("%s is a literal. The component follows the base's or chart's value, but not an overlay's patch, "+
-				"which comes later. Such a patch must set it in the init container offset-sidecar instead.", s.name)
-		default:
-			w.note("The sidecar has the application's value of %s. If an overlay patches that variable, "+
-				"it must now do so in the init container offset-sidecar instead.", s.name)
-		}
+		w.noteUpstreamVariable(s, variables)
 	}
 	return nil
+}
+
+// noteUpstreamVariable says where the sidecar gets a variable of --upstream-from, and how that could go wrong.
+func (w *workload) noteUpstreamVariable(s *setting, variables []*setting) {
+	switch {
+	case s.hidden && s.isOptional():
+		w.warn("%s is optional for the application, but the sidecar cannot start without it. Check that %s sets it.",
+			s.name, s.from)
+	case s.hidden:
+		w.note("The sidecar takes %s from %s. The input does not show its value, so check that it is set.",
+			s.name, s.from)
+	case s.from.name != "":
+		w.note("The sidecar takes %s from %s.", s.name, s.from)
+	case w.Component:
+		w.warn("%s is a literal. The component follows the base's or chart's value, but not an overlay's patch, "+
+			"which comes later. Such a patch must set it in the init container offset-sidecar instead.", s.name)
+	default:
+		w.note("The sidecar has the application's value of %s. If an overlay patches that variable, "+
+			"it must now do so in the init container offset-sidecar instead.", s.name)
+	}
+
+	for _, later := range hiddenSourcesOf(s.name, variables[slices.Index(variables, s):]) {
+		if !s.assumed && w.findSource(later.from) == nil {
+			w.warn("if %s overrides %s for the application, the sidecar reaches the wrong cluster. "+
+				"To settle that, define the variable in env, with valueFrom.", later.from, s.name)
+		}
+	}
 }
 
 // checkUpstreamVariables returns an error if the sidecar cannot get its brokers from --upstream-from.

@@ -86,3 +86,13 @@ func TestKEDAGetsNoLiteralInPlaceOfAReference(t *testing.T) {
 	input := deployment("web", env("SEEDS=kafka:9092", "KEDA_UPSTREAM=kafka:9092")) + scaler("KEDA_UPSTREAM")
 	expect(t, follow(t, input, "SEEDS").succeeds().values(), "SIDECAR kafka:9092")
 }
+
+func TestUncertainUpstreamVariableWarns(t *testing.T) {
+	overridable := deployment("web", "envFrom: [configMapRef: {name: c}, secretRef: {name: s}]")
+	follow(t, overridable+brokersInMap, "SEEDS").succeeds("Warning: if the Secret s overrides SEEDS")
+	final := deployment("web", "envFrom: [secretRef: {name: s}, configMapRef: {name: c}]")
+	follow(t, final+brokersInMap, "SEEDS").succeeds().neverSays("Warning")
+
+	optional := strings.Replace(deployment("web", env("SEEDS")), "key:", "optional: true, key:", 1)
+	follow(t, optional, "SEEDS").succeeds("Warning: SEEDS is optional")
+}
