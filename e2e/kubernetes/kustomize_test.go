@@ -159,6 +159,19 @@ func TestComponentChangesNothingElseInThePod(t *testing.T) {
 	}
 }
 
+func TestComponentWorksOnABaseInFlowStyle(t *testing.T) {
+	r := newRepository(t, map[string]string{
+		"base/kustomization.yaml": "resources: [orders.yaml]",
+		"base/orders.yaml": "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: orders}\n" +
+			"spec: {template: {spec: {containers: [{name: app, envFrom: [secretRef: {name: kafka}]}]}}}",
+		"prod/kustomization.yaml": "{resources: [../base], components: [../sidecar]}",
+	})
+	r.writeComponent()
+	if got := renderedContainers(t, r.build("prod")); len(got) != 2 {
+		t.Errorf("want the sidecar and the application, got %v", got)
+	}
+}
+
 func TestComponentFollowsAChartsValues(t *testing.T) {
 	a := newApp(t)
 	template := strings.Replace(a.deployment(), upstream, "{{ .Values.brokers }}", 1)
