@@ -129,8 +129,8 @@ func (t *recordTraces) drop(p topicPartition, unwanted func(tracedRecord) bool) 
 	}
 }
 
-// commit records a group's offsets. It returns the origins of the records since its last commit through this sidecar.
-func (t *recordTraces) commit(group string, offsets []committedOffset) (links []tracing.Origin) {
+// commit records a group's offsets. It returns the records since its last commit through this sidecar, one per origin.
+func (t *recordTraces) commit(group string, offsets []committedOffset) (links []tracing.RecordLink) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -146,8 +146,10 @@ func (t *recordTraces) commit(group string, offsets []committedOffset) (links []
 		records := t.records[o.topicPartition]
 		for i := indexOfOffset(records, o.offset) - 1; i >= 0 && records[i].offset >= from; i-- {
 			records[i].committed = true
-			if len(links) < maxCommitLinks && !slices.Contains(links, records[i].origin) {
-				links = append(links, records[i].origin)
+			link := tracing.RecordLink{Origin: records[i].origin, Topic: o.topic, Partition: o.id, Offset: records[i].offset}
+			hasSameOrigin := func(other tracing.RecordLink) bool { return other.Origin == link.Origin }
+			if len(links) < maxCommitLinks && !slices.ContainsFunc(links, hasSameOrigin) {
+				links = append(links, link)
 			}
 		}
 	}

@@ -28,3 +28,13 @@ func TestRecordLinksOfLaggingConsumerSurviveOtherTraffic(t *testing.T) {
 		}
 	}
 }
+
+func TestRecordLinkNamesItsRecord(t *testing.T) {
+	var l recordTraces
+	p := topicPartition{"orders", 3}
+	l.add(p, []tracedRecord{{offset: 41}})
+	links := l.commit("g", []committedOffset{{p, 50}})
+	if len(links) != 1 || links[0].Topic != "orders" || links[0].Partition != 3 || links[0].Offset != 41 {
+		t.Errorf("got %+v", links)
+	}
+}

@@ -29,8 +29,8 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 
 	// A commit is recorded even if it is not sampled, so that the next one links only to its own records.
 	if p.recordTraces != nil && parent == nil {
-		for _, origin := range p.recordTraces.commit(p.offsetsOf(req)) {
-			span.LinkTo(origin)
+		for _, record := range p.recordTraces.commit(p.offsetsOf(req)) {
+			span.LinkTo(record)
 		}
 	}
 	if !span.Traced() {

@@ -27,7 +27,7 @@ import (
 )
 
 // A failed export of spans is retried, first after initialBackoff. After maxRetryTime the spans are dropped
-// and the failure is logged.
+// and the failure is logged, unless the collector has asked for a delay.
 const (
 	initialBackoff = time.Second
 	maxRetryTime   = 10 * time.Second
@@ -166,9 +166,9 @@ func (l sdkLog) Error(err error, text string, fields ...any) {
 }
 
 // truncateError shortens an error for logging. Exporter errors include the whole response body of an unexpected server.
-func truncateError(err error) string {
-	return strings.ToValidUTF8(err.Error()[:min(len(err.Error()), 300)], "")
-}
+func truncateError(err error) string { return truncate(err.Error()) }
+
+func truncate(text string) string { return strings.ToValidUTF8(text[:min(len(text), 300)], "") }
 
 // sanitizeUTF8 returns text as valid UTF-8. Clients can send arbitrary bytes, and scrapers and protobuf reject a whole
 // message for one invalid string. Each invalid byte becomes U+FFFD followed by its hex value, so distinct inputs stay

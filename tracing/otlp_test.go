@@ -34,8 +34,8 @@ func TestSpansSurviveCollectorRestart(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
 	synctest.Test(t, func(t *testing.T) {
 		tracer := NewTracer(config(t.Output()))
-		_ = tracer.exporter.ExportSpans(t.Context(), tracetest.SpanStubs{{Name: "commit"}}.Snapshots())
-		if asked.Load() != 3 || tracer.exporter.failing.Load() {
+		_ = tracer.exporters[0].ExportSpans(t.Context(), tracetest.SpanStubs{{Name: "commit"}}.Snapshots())
+		if asked.Load() != 3 || tracer.exporters[0].failing.Load() {
 			t.Errorf("got %d requests", asked.Load())
 		}
 	})

@@ -65,6 +65,8 @@ type metricExporter struct {
 	lastFailed atomic.Bool // the latest message failed
 	failures   int         // failed messages in the current collection
 	warned     bool
+	remarks    remarks
+	resumeAt   time.Time // the collector has asked for no message before this
 }
 
 // Temporality makes the sidecar's own counters deltas under the preference "lowmemory", like synchronous counters.
@@ -88,9 +90,16 @@ func (e *metricExporter) Produce(ctx context.Context) ([]metricdata.ScopeMetrics
 	return all.ScopeMetrics, err
 }
 
-// Export sends one message and drops it on failure. It always returns nil.
+// Export sends one message and drops it on failure, or during a delay that the collector has asked for. It always
+// returns nil.
 func (e *metricExporter) Export(ctx context.Context, metrics *metricdata.ResourceMetrics) error {
-	err := e.Exporter.Export(ctx, metrics)
+	if time.Now().Before(e.resumeAt) {
+		e.failures++
+		return nil
+	}
+
+	err := e.remarks.filter(e.Exporter.Export(ctx, metrics), e.logger)
+	e.resumeAt = time.Now().Add(requestedDelay(err))
 	e.lastFailed.Store(err != nil)
 	if err == nil {
 		return nil

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,7 +15,6 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/propagation"
-	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 )
 
@@ -35,8 +35,7 @@ const maxForcedGroups = 1000
 // concurrent use.
 type Tracer struct {
 	config        TracerConfig
-	exporter      *retryingExporter
-	processor     sdktrace.SpanProcessor
+	exporters     []*retryingExporter
 	noPropagation bool // OTEL_PROPAGATORS disables sending and accepting trace context
 	untraced      *Span
 	spanNames     [apiKeys + 1]SpanName // by API key
@@ -214,12 +213,25 @@ func (t *Tracer) ParseOrigin(parent []byte) (Origin, bool) {
 	return Origin{from.TraceID(), from.SpanID()}, ok
 }
 
-// LinkTo adds a link to a span of another program.
-func (s *Span) LinkTo(o Origin) {
-	if s.Traced() {
-		origin := trace.NewSpanContext(trace.SpanContextConfig{TraceID: o.trace, SpanID: o.span, Remote: true})
-		s.span.AddLink(trace.Link{SpanContext: origin})
+// RecordLink is a record, and the span that has produced it.
+type RecordLink struct {
+	Origin    Origin
+	Topic     string
+	Partition int32
+	Offset    int64
+}
+
+// LinkTo adds a link to the span that has produced a record.
+func (s *Span) LinkTo(record RecordLink) {
+	if !s.Traced() {
+		return
 	}
+	origin := trace.SpanContextConfig{TraceID: record.Origin.trace, SpanID: record.Origin.span, Remote: true}
+	s.span.AddLink(trace.Link{SpanContext: trace.NewSpanContext(origin), Attributes: []Attr{
+		AttrTopic.String(sanitizeUTF8(record.Topic)),
+		AttrPartition.String(strconv.Itoa(int(record.Partition))),
+		AttrOffset.Int64(record.Offset),
+	}})
 }
 
 // Event adds an event with the given timestamp.
@@ -237,7 +249,7 @@ func (s *Span) Fail(name string) {
 	}
 }
 
-// These error codes are part of the normal group protocol and do not mark a span as failed.
+// These error codes are part of the normal group protocol. They are events, because tools count error.type as a failure.
 const (
 	rebalanceInProgress = 27
 	memberIDRequired    = 79
@@ -250,7 +262,7 @@ func (s *Span) SetErrorCode(code int16) {
 	}
 	name := s.tracer.config.ErrorName(code)
 	if code == rebalanceInProgress || code == memberIDRequired {
-		s.span.SetAttributes(AttrError.String(name))
+		s.span.AddEvent(name)
 		return
 	}
 	s.Fail(name)

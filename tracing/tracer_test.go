@@ -66,6 +66,8 @@ func TestSpansReachACollector(t *testing.T) {
 	)
 	span.Event(EventUpstream, at, AttrPartitions.Int(300))
 	span.Link(root)
+	origin, _ := tracer.ParseOrigin(root.Parent())
+	span.LinkTo(RecordLink{Origin: origin, Topic: "orders", Partition: 3, Offset: 41})
 	span.SetErrorCode(16)
 	span.EndAt(at.Add(time.Hour * 1e6))
 	tracer.Close()
@@ -89,6 +91,8 @@ func TestSpansReachACollector(t *testing.T) {
 		`{key:"service.name" value:{string_value:"mine"}}`, `{key:"service.instance.id" value:{string_value:"node-1"}}`, `{key:"deployment.environment.name" value:{string_value:"test"}}`,
 		`{key:"b" value:{bool_value:true}}`, `{key:"i" value:{int_value:-1}}`, `{key:"f" value:{double_value:1.5}}`, `{key:"s" value:{string_value:"text"}}`, `{key:"l" value:{array_value:{values:{string_value:"x"}}}}`,
 		`events:{time_unix_nano:1000000000005 name:"upstream asked" attributes:{key:"offset_sidecar.partitions" value:{int_value:300}}}`,
+		`{key:"messaging.destination.partition.id" value:{string_value:"3"}}`,
+		`{key:"messaging.kafka.offset" value:{int_value:41}}`,
 		`{key:"error.type" value:{string_value:"error 16"}}`, `status:{code:STATUS_CODE_ERROR}`, `kind:SPAN_KIND_SERVER`,
 	} {
 		if !strings.Contains(all, want) {
@@ -142,7 +146,9 @@ func TestEnvironmentConfiguresTracing(t *testing.T) {
 			defer LogTo(slog.New(slog.DiscardHandler))
 			tracer, got := NewTracer(config(&log)), ""
 			if tracer != nil {
-				tracer.exporter.SpanExporter = new(recordingExporter)
+				for _, exporter := range tracer.exporters {
+					exporter.SpanExporter = new(recordingExporter)
+				}
 				tracer.Open("n")
 				if s := tracer.Request(8, nil, false, false); !s.Traced() && !strings.Contains(env, "=0.5") || s.Parent() == nil {
 					t.Error("the request is not traced")
@@ -206,6 +212,22 @@ func TestFirstSidecarMakesSamplingDecision(t *testing.T) {
 	t.Setenv("OTEL_PROPAGATORS", "b3,baggage")
 	if other := open("always_on"); other.Request(8, nil, false, false).Parent() != nil || !other.Request(8, untracedParent, false, false).Traced() {
 		t.Error("OTEL_PROPAGATORS is ignored")
+	}
+}
+
+func TestNormalJoinHasNoErrorType(t *testing.T) {
+	url, _ := receive(t)
+	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
+	tracer := NewTracer(config(t.Output()))
+	tracer.Open("n")
+	defer tracer.Close()
+
+	for _, code := range []int16{memberIDRequired, rebalanceInProgress} {
+		span := tracer.Request(11, nil, false, true)
+		span.SetErrorCode(code)
+		if got := span.span.(sdktrace.ReadOnlySpan); len(got.Attributes()) != 0 || len(got.Events()) != 1 {
+			t.Errorf("code %d gives the attributes %v and the events %v", code, got.Attributes(), got.Events())
+		}
 	}
 }
 
@@ -317,7 +339,7 @@ func BenchmarkSpan(b *testing.B) {
 	b.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 	to := new(recordingExporter)
 	tracer := NewTracer(config(io.Discard))
-	tracer.exporter.SpanExporter = to
+	tracer.exporters[0].SpanExporter = to
 	tracer.Open("n")
 	defer tracer.Close()
 	attributes := make([]Attr, 12)
@@ -332,17 +354,17 @@ func BenchmarkSpan(b *testing.B) {
 			s.End()
 		}
 	})
-	_ = tracer.processor.ForceFlush(b.Context())
+	_ = tracer.exporters[0].queue.ForceFlush(b.Context())
 	url, _ := receive(b)
 	b.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
-	exporter, _, err := newExporter(environment{slog.New(slog.DiscardHandler)})
+	exporters, err := newExporters(environment{slog.New(slog.DiscardHandler)})
 	if err != nil {
 		b.Fatal(err)
 	}
 	b.Run("send", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if err := exporter.ExportSpans(b.Context(), to.spans); err != nil {
+			if err := exporters[0].SpanExporter.ExportSpans(b.Context(), to.spans); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -1,0 +1,108 @@
+package tracing
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+)
+
+// maxDelayedAttempts is how often a batch is offered to a collector that asks for a delay. It may never take that one.
+const maxDelayedAttempts = 3
+
+// exportFailureHint is logged when traces or metrics cannot be exported.
+const exportFailureHint = "check the collector; consumer groups and Kafka traffic are not affected"
+
+// retryingExporter retries failed exports. It logs once when exports start to fail and once when they recover.
+type retryingExporter struct {
+	sdktrace.SpanExporter
+	queue       sdktrace.SpanProcessor // set by Tracer.Open
+	destination string
+	logger      *slog.Logger
+	remarks     remarks
+	failing     atomic.Bool
+	stopped     context.Context // canceled by close to abort exports
+	stop        context.CancelFunc
+}
+
+func newRetryingExporter(to sdktrace.SpanExporter, destination string, logger *slog.Logger) *retryingExporter {
+	w := &retryingExporter{SpanExporter: to, destination: destination, logger: logger.With("to", destination)}
+	w.stopped, w.stop = context.WithCancel(context.Background())
+	return w
+}
+
+// ExportSpans exports spans and drops them on failure. It waits for as long as the collector asks, which does not
+// count toward the deadline of ctx. It always returns nil.
+func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
+	timeout := maxRequestedDelay
+	if deadline, isSet := ctx.Deadline(); isSet {
+		timeout = time.Until(deadline)
+	}
+
+	for range maxDelayedAttempts {
+		err := w.remarks.filter(w.export(spans, timeout), w.logger)
+		delay := requestedDelay(err)
+		w.logChange(err, delay)
+		if delay == 0 || !sleep(w.stopped, delay) {
+			break
+		}
+	}
+	return nil
+}
+
+// export retries connection errors for up to maxRetryTime. OpenTelemetry's HTTP exporter retries only if the collector
+// responds that it is busy.
+func (w *retryingExporter) export(spans []sdktrace.ReadOnlySpan, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(w.stopped, timeout)
+	defer cancel()
+
+	for start, wait := time.Now(), initialBackoff; ; wait *= 2 {
+		err := w.SpanExporter.ExportSpans(ctx, spans)
+		mayRetry := errors.As(err, new(*url.Error)) && time.Since(start)+wait <= maxRetryTime
+		if !mayRetry || !sleep(ctx, wait) {
+			return err
+		}
+	}
+}
+
+// logChange logs the result of an export, if the previous one had the opposite result.
+func (w *retryingExporter) logChange(err error, delay time.Duration) {
+	isFailing := err != nil
+	wasFailing := w.failing.Swap(isFailing)
+	switch {
+	case isFailing == wasFailing, w.stopped.Err() != nil:
+	case !isFailing:
+		w.logger.Info("trace export resumed")
+	case delay > 0:
+		w.logger.Warn("trace export is delayed by the collector", "for", delay, "err", truncateError(err),
+			"hint", exportFailureHint)
+	default:
+		w.logger.Warn("trace export failed, dropping spans", "err", truncateError(err), "hint", exportFailureHint)
+	}
+}
+
+// close flushes the queue, and then aborts any export.
+func (w *retryingExporter) close() {
+	timeout := flushTimeout
+	if w.failing.Load() {
+		timeout = failingFlushTimeout
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	_ = w.queue.Shutdown(ctx)
+	w.stop()
+}
+
+// sleep waits for d, and reports false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
