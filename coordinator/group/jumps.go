@@ -62,15 +62,14 @@ func (j *Jumps) AddRecord(position int64, r Record) {
 		return
 	}
 
-	var value kmsg.GroupMetadataValue
-	err := value.ReadFrom(r.Value)
+	members, err := ReadMembers(r.Value)
 	switch {
 	case r.Value == nil:
 		j.keepChanges()
 		j.membership = membersUnclear
-	case err != nil, slices.ContainsFunc(value.Members, isPlaceholder):
+	case err != nil, slices.ContainsFunc(members, isPlaceholder):
 		j.discardChanges()
-	case len(value.Members) > 0:
+	case len(members) > 0:
 		j.keepChanges()
 		j.membership = membersPresent
 	case j.membership == membersPresent:

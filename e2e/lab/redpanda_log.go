@@ -9,11 +9,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // redpandaLog is __consumer_offsets as Redpanda would have written it, for the commits that have passed through the
-// stand-in. It replaces Kafka's in responses. It has no deletions or members, and is never compacted.
+// stand-in. It replaces Kafka's in responses. It has no deletions, records members only when they are assigned
+// partitions, and is compacted on request.
 type redpandaLog struct {
 	mu         sync.Mutex
 	partitions int32                      // known from the first Metadata response that has the topic
@@ -25,7 +27,7 @@ type redpandaLog struct {
 type redpandaEntry struct {
 	group  string
 	millis int64
-	record *kmsg.Record // nil for the batches around a transaction, which Fetch never returns
+	record *kmsg.Record // nil if compacted, and for the batches around a transaction, which Fetch never returns
 }
 
 func commitEntry(id, topic string, partition int32, offset int64) redpandaEntry {
@@ -34,10 +36,43 @@ func commitEntry(id, topic string, partition int32, offset int64) redpandaEntry 
 	return redpandaEntry{group: id, record: &kmsg.Record{Key: key.AppendTo(nil), Value: value.AppendTo(nil)}}
 }
 
+// membersEntry returns a group's record after its leader's SyncGroup. Unlike in Kafka, each member has a version.
+func membersEntry(req *kmsg.SyncGroupRequest) redpandaEntry {
+	const version, countBytes = 3, 4
+	key := kmsg.GroupMetadataKey{Version: 2, Group: req.Group}
+	metadata := kmsg.GroupMetadataValue{Version: version, ProtocolType: "consumer", Generation: req.Generation}
+	empty := metadata.AppendTo(nil)
+
+	value := kbin.AppendArrayLen(empty[:len(empty)-countBytes], len(req.GroupAssignment))
+	for _, m := range req.GroupAssignment {
+		metadata.Members = []kmsg.GroupMetadataValueMember{{MemberID: m.MemberID, Assignment: m.MemberAssignment}}
+		value = kbin.AppendInt16(value, version)
+		value = append(value, metadata.AppendTo(nil)[len(empty):]...)
+	}
+	return redpandaEntry{group: req.Group, record: &kmsg.Record{Key: key.AppendTo(nil), Value: value}}
+}
+
+// CompactOffsets removes all but the last record of each key from the offsets topic, as after a change of leader.
+func (r *Redpanda) CompactOffsets() {
+	r.log.mu.Lock()
+	defer r.log.mu.Unlock()
+
+	seen := map[string]bool{}
+	for i, entry := range slices.Backward(r.log.entries) {
+		if entry.record == nil {
+			continue
+		}
+		if seen[string(entry.record.Key)] {
+			r.log.entries[i].record = nil
+		}
+		seen[string(entry.record.Key)] = true
+	}
+}
+
 // observe records a commit, or replaces what a response says about the offsets topic.
 func (l *redpandaLog) observe(e *Exchange) error {
 	switch e.Key {
-	case kmsg.Metadata, kmsg.ListOffsets, kmsg.Fetch, kmsg.OffsetCommit, kmsg.TxnOffsetCommit, kmsg.EndTxn:
+	case kmsg.Metadata, kmsg.ListOffsets, kmsg.Fetch, kmsg.OffsetCommit, kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.SyncGroup:
 	default:
 		return nil
 	}
@@ -74,6 +109,10 @@ func (l *redpandaLog) observe(e *Exchange) error {
 
 func (l *redpandaLog) commit(request kmsg.Request) {
 	switch req := request.(type) {
+	case *kmsg.SyncGroupRequest:
+		if len(req.GroupAssignment) > 0 {
+			l.append(membersEntry(req))
+		}
 	case *kmsg.OffsetCommitRequest:
 		for _, t := range req.Topics {
 			for _, p := range t.Partitions {

@@ -15,6 +15,9 @@ const (
 	// AsOf reads backward in steps that double between these numbers of offsets.
 	minStep, maxStep = 10_000, 640_000
 
+	// A range with fewer than one record in so many offsets has been compacted, and so has all before it.
+	sparseRatio = 10
+
 	// The limits of the result of Since.
 	maxCommits       = 100_000
 	maxMetadataBytes = 16 << 20
@@ -52,10 +55,10 @@ func (l *Log) AsOf(
 	if err != nil {
 		return nil, err
 	}
-	for to, step := l.end, int64(minStep); ; to, step = from, min(2*step, maxStep) {
+	for to, step := l.end, int64(minStep); ; to = from {
 		from = max(l.start, min(from, to)-step)
 		found := map[group.Partition]group.Commit{}
-		gaps, err := l.scan(ctx, from, to, nil, func(c group.Commit) {
+		present, err := l.scan(ctx, from, to, nil, func(c group.Commit) {
 			switch p := c.TopicPartition(); {
 			case !selected(p):
 			case !c.At.After(then):
@@ -71,7 +74,8 @@ func (l *Log) AsOf(
 			}
 		})
 		maps.Copy(found, s.Commits) // those are later in the log
-		s.Commits, s.Compacted = found, s.Compacted || gaps
+		s.Commits = found
+		s.Compacted = s.Compacted || present < to-from
 		for p := range found {
 			delete(s.Missing, p)
 		}
@@ -81,8 +85,17 @@ func (l *Log) AsOf(
 		if err != nil || isComplete || from == l.start {
 			return s, err
 		}
+
+		step = min(2*step, maxStep)
+		if isSparse(present, from, to) {
+			step = from - l.start
+		}
 	}
 }
+
+// isSparse reports whether a range has so few records that the rest of the log is best read in one pass. Compaction
+// keeps the offsets, so there may be billions before it, and each fetch among them returns the same few records.
+func isSparse(records, from, to int64) bool { return records < (to-from)/sparseRatio }
 
 // Period is a group's commits and deletions from some time on.
 type Period struct {
@@ -149,21 +162,20 @@ func (l *Log) readPeriod(
 }
 
 // scan yields the group's commits at the offsets from to to-1, as they take effect. It reads further while one of them
-// is in an open transaction. It reports whether records have been removed from that range. Unless visit is nil,
+// is in an open transaction. It returns the number of records that are left in that range. Unless visit is nil,
 // it is called with the records of all groups.
 func (l *Log) scan(
 	ctx context.Context, from, to int64, visit func(*kgo.Record), yield func(group.Commit),
-) (gaps bool, err error) {
+) (present int64, err error) {
 	replay := replay{yield: yield, open: map[int64][]entry{}, newest: map[group.Partition]int64{}}
-	absent := to - from
 	for from < to || (len(replay.open) > 0 && from < l.end) {
 		records, next, err := l.fetch(ctx, from)
 		if err != nil {
-			return false, err
+			return 0, err
 		}
 		for _, r := range records {
 			if r.Offset < to {
-				absent--
+				present++
 			}
 			if visit != nil {
 				visit(r)
@@ -179,7 +191,7 @@ func (l *Log) scan(
 			l.Progress(int(l.done), int(l.end-l.start))
 		}
 	}
-	return absent > 0, nil
+	return present, nil
 }
 
 // replay turns records into commits, as a coordinator does when it loads the partition.

@@ -30,24 +30,24 @@ type Membership struct {
 // TopicNames maps the ids of topics to their names.
 type TopicNames map[[16]byte]string
 
-// readMembership decodes a record about the group's members. It returns false for any other record.
-func readMembership(id string, r *kgo.Record, names TopicNames) (Membership, bool) {
+// readMembership decodes a record about the group's members. It returns nil for any other record.
+func readMembership(id string, r *kgo.Record, names TopicNames) (*Membership, error) {
 	key := kbin.Reader{Src: r.Key}
 	keyType := key.Int16()
 	namesMembers := keyType == classicGroupKey || keyType == consumerMemberKey || keyType == streamsMemberKey
 	if !namesMembers || key.String() != id {
-		return Membership{}, false
+		return nil, nil
 	}
 
-	change := Membership{At: r.Timestamp, Assigned: map[string][]group.TopicPartitions{}}
+	change := &Membership{At: r.Timestamp, Assigned: map[string][]group.TopicPartitions{}}
 	switch {
 	case keyType == classicGroupKey:
-		var value kmsg.GroupMetadataValue
-		if r.Value != nil && value.ReadFrom(r.Value) != nil {
-			return Membership{}, false
+		members, err := group.ReadMembers(r.Value)
+		if err != nil {
+			return nil, err
 		}
 		change.IsComplete = true
-		for _, m := range value.Members {
+		for _, m := range members {
 			change.Assigned[m.MemberID] = group.Assignment(m.Assignment)
 		}
 	case r.Value == nil:
@@ -57,7 +57,7 @@ func readMembership(id string, r *kgo.Record, names TopicNames) (Membership, boo
 	default:
 		change.Assigned[key.String()] = nil
 	}
-	return change, key.Ok()
+	return change, key.Complete()
 }
 
 // readConsumerAssignment returns the partitions in a ConsumerGroupCurrentMemberAssignmentValue, or nil if it is invalid.

@@ -20,6 +20,9 @@ const (
 	enoughMoves = 3
 )
 
+// maxHiddenOffsets is the longest gap that counts as Redpanda's transactions, each of which hides three offsets.
+const maxHiddenOffsets = 6
+
 // Timeline is a group's recent past. Its times are by the brokers' clock.
 type Timeline struct {
 	// Since is the time from which no record is missing. Earlier moves and changes may have survived compaction.
@@ -28,6 +31,8 @@ type Timeline struct {
 	Until time.Time
 	// IsWhole is set if the log never had a record before Since.
 	IsWhole bool
+	// LacksMembers is set if a record of the group's members could not be decoded.
+	LacksMembers bool
 
 	Moves   map[group.Partition][]Move // oldest first
 	Members []Membership               // oldest first
@@ -48,6 +53,7 @@ func (l *Log) Recent(ctx context.Context, lagging []group.Partition, names Topic
 	timeline := &Timeline{Moves: map[group.Partition][]Move{}}
 	lacksMoves := func(p group.Partition) bool { return len(timeline.Moves[p]) < enoughMoves }
 	hasGap := false
+	var records int64
 	step := int64(minStep)
 
 	for to := l.end; to > l.start && l.fetchedBytes < maxRecentBytes; {
@@ -65,7 +71,8 @@ func (l *Log) Recent(ctx context.Context, lagging []group.Partition, names Topic
 			timeline.Since = part.Since
 		}
 		hasGap = hasGap || part.hasGap
-		timeline.IsWhole = from == 0 && !hasGap
+		records += part.records
+		timeline.IsWhole = records == l.end
 		if timeline.Until.IsZero() {
 			timeline.Until = part.Until
 		}
@@ -74,8 +81,12 @@ func (l *Log) Recent(ctx context.Context, lagging []group.Partition, names Topic
 		if hasSpan && !slices.ContainsFunc(lagging, lacksMoves) {
 			break
 		}
-		to = from
+
 		step = min(2*step, maxRecentStep)
+		if isSparse(part.records, from, to) {
+			step = from - l.start
+		}
+		to = from
 	}
 	return timeline, nil
 }
@@ -83,15 +94,19 @@ func (l *Log) Recent(ctx context.Context, lagging []group.Partition, names Topic
 // section is the timeline of a range of offsets.
 type section struct {
 	Timeline
-	hasGap bool
+	hasGap  bool
+	records int64
 }
 
 func (l *Log) readSection(ctx context.Context, from, to int64, names TopicNames) (*section, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
 	s := &section{Timeline: Timeline{Moves: map[group.Partition][]Move{}}}
 	next := from
 	skipTo := func(offset int64) {
-		// Redpanda's transactions leave gaps in which nothing is missing.
-		if offset != next && !l.isRedpanda {
+		mayBeTransaction := l.isRedpanda && offset-next <= maxHiddenOffsets
+		if offset != next && !mayBeTransaction {
 			s.hasGap = true
 			s.Since = time.Time{}
 		}
@@ -102,20 +117,28 @@ func (l *Log) readSection(ctx context.Context, from, to int64, names TopicNames)
 		if r.Offset >= to {
 			return
 		}
+		// The pass over the compacted part of a log can be of any size.
+		if l.fetchedBytes >= maxRecentBytes && to-from > maxRecentStep {
+			cancel()
+		}
+
 		skipTo(r.Offset)
 		if s.Since.IsZero() {
 			s.Since = r.Timestamp
 		}
 		s.Until = r.Timestamp
-		if change, ok := readMembership(l.group, r, names); ok {
-			s.Members = append(s.Members, change)
+		if change, err := readMembership(l.group, r, names); err != nil {
+			s.LacksMembers = true
+		} else if change != nil {
+			s.Members = append(s.Members, *change)
 		}
 	}
-	_, err := l.scan(ctx, from, to, visit, func(c group.Commit) {
+	records, err := l.scan(ctx, from, to, visit, func(c group.Commit) {
 		p := c.TopicPartition()
 		s.Moves[p] = append(s.Moves[p], Move{At: c.At, Offset: c.Offset})
 	})
 	skipTo(to)
+	s.records = records
 	return s, err
 }
 
@@ -123,6 +146,7 @@ func (l *Log) readSection(ctx context.Context, from, to int64, names TopicNames)
 func (t *Timeline) prepend(earlier *section) {
 	isRepeat := func(a, b Move) bool { return a.Offset == b.Offset }
 	t.Members = append(earlier.Members, t.Members...)
+	t.LacksMembers = t.LacksMembers || earlier.LacksMembers
 	for p, moves := range earlier.Moves {
 		t.Moves[p] = slices.CompactFunc(append(moves, t.Moves[p]...), isRepeat)
 	}
