@@ -39,7 +39,11 @@ type liveSeek struct {
 	lastPollFailed bool
 	// subscribedAt is when each topic was last seen to have a subscriber.
 	subscribedAt map[string]time.Time
-	logCheckedAt time.Time
+	// replayingSince is when each member, by id, was first seen to replay records after this seek.
+	replayingSince map[string]time.Time
+	logCheckedAt   time.Time
+	// deadline is the end of --wait.
+	deadline time.Time
 
 	// undoTo is the time that 'groups undo' must restore to revert the seek.
 	undoTo time.Time
@@ -50,6 +54,7 @@ func newLiveSeek(
 	c *subcommand.Invocation, id string, cmd group.Command, state *group.Description, committed kadm.OffsetResponses,
 ) *liveSeek {
 	s := &liveSeek{progress: newProgress(c, id), cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
+	s.replayingSince = map[string]time.Time{}
 	earlierSeeks := seeksByPartition(state)
 	for _, target := range cmd.Targets {
 		partition := partitionOf(target)
@@ -105,6 +110,7 @@ func (s *liveSeek) changes() (all []change) {
 
 // start sends the command, and takes in the first report.
 func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.Time) error {
+	s.deadline = deadline
 	beforeSending := undoPoint()
 	state, err := s.send(ctx, kafka, deadline)
 	if err != nil {
@@ -158,6 +164,7 @@ func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
 	hasAdvanced := s.observe(state)
 	if hasAdvanced || time.Since(s.logCheckedAt) >= logCheckInterval {
 		s.checkLogs(ctx, kafka)
+		s.acceptQueued(ctx, kafka)
 		s.logCheckedAt = time.Now()
 	}
 }
@@ -166,6 +173,7 @@ func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
 // taken another step.
 func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 	s.state = state
+	s.noteReplays()
 	if removed := state.Control.Removed; len(removed) > 0 {
 		s.announce("removed", fmt.Sprintf("removed %s, which did not respond within --release-timeout; "+
 			"restart any that is blocked", memberNames(removed)))

@@ -79,13 +79,15 @@ func (s *liveSeek) printResult() {
 	s.printTable("RESULT", (*partitionSeek).resultText)
 
 	// Only a commit shows that a consumer has followed. The client of a hung application can still rejoin and fetch.
-	var failed, followed, unread int
+	var failed, followed, queued, unread int
 	for _, p := range s.partitions {
 		switch {
 		case p.outcome == seekFailed:
 			failed++
 		case p.Phase == group.Committed:
 			followed++
+		case p.isQueued:
+			queued++
 		default:
 			unread++
 		}
@@ -93,6 +95,10 @@ func (s *liveSeek) printResult() {
 
 	if followed > 0 || failed > 0 {
 		phrase.Fprintf(out, "%d of %s followed.\n", followed, phrase.Quantity(len(s.partitions), "partition"))
+	}
+	if queued > 0 {
+		phrase.Fprintf(out, "The replay is queued in %s, because a consumer may finish one before it starts the next.\n",
+			phrase.Quantity(queued, "partition"))
 	}
 	if slices.ContainsFunc(s.partitions, s.isPaused) {
 		phrase.Fprintf(out, "Paused partitions stay paused until 'offset-sidecar groups resume'.\n")

@@ -20,6 +20,8 @@ type partitionSeek struct {
 	outcome seekOutcome
 	// explanation is how the seek has succeeded, or why it has failed and what to do.
 	explanation string
+	// isQueued is set if it has succeeded because its owner replays another partition first.
+	isQueued bool
 
 	// checkedEnd is the log end offset at which the log was last searched for a record to read, or noOffset.
 	checkedEnd int64
