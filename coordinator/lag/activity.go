@@ -226,7 +226,7 @@ func findBlocked(partitions []partitionProgress, now diagnosis.Time) *tracing.Bl
 	var crashing, stalled *tracing.Blocked
 	for i := range partitions {
 		p := &partitions[i]
-		if p.Trouble.CrashedRecently(now) {
+		if p.hasOffset() && p.Trouble.CrashedRecently(now) {
 			crashing = addBlocked(crashing, p)
 			crashing.CrashLoop = true
 		} else if p.verdict.IsOverdue() || p.verdict.Status == diagnosis.StatusStalled {

@@ -51,7 +51,7 @@ func (a *app) abort(p, n int) {
 }
 
 func (a *app) commit(p int, offset int64) {
-	if a.member.Committed && offset > a.logs[p].offset {
+	if a.member.Committed && a.logs[p].offset >= 0 && offset > a.logs[p].offset {
 		a.member.AdvancedAt = lag.After(a.now)
 	}
 	a.logs[p].offset, a.logs[p].committedAt = offset, lag.After(a.now).UnixMilli()
@@ -223,6 +223,29 @@ var consumerCases = map[string]struct {
 
 	"hangs":                       {func(a *app) { a.flow(0, 19) }, "10 moving, 50 ?, 80 stalled!", 2248, "is stalled…offset 152 of t-0"},
 	"hangs before the first scan": {func(a *app) { a.flow(0, 3) }, "10 ?, 70 stalled!", 2376, "is stalled"},
+	"is throttled, and gets to its partitions in turn": {func(a *app) {
+		a.backlog(5000)
+		if a.now == 5 {
+			a.read(0, 500)
+		} else if a.now >= 55 && a.now%20 == 15 {
+			a.read((a.now/20-1)%3, 500)
+		}
+	}, "10 ?, 60 behind, 100 ?, 120 moving", 10700, "is catching up"},
+	"crashes on its first record": {func(a *app) {
+		if a.now == 1 {
+			a.write(0, 5)
+		} else if a.now%14 == 0 {
+			a.restart()
+		}
+	}, "10 ?", 0, "lost 21 members, and has never committed"},
+	"is restarted often, beside a quiet partition without an offset": {func(a *app) {
+		if a.now == 1 {
+			a.write(1, 5)
+		} else if a.now%14 == 0 {
+			a.restart()
+		}
+		a.flow(0, 300)
+	}, "10 moving", 0, "Whether the group keeps up"},
 	"hangs on a single record": {func(a *app) {
 		if a.now < 20 {
 			a.flow(0, 20)

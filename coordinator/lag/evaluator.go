@@ -77,6 +77,8 @@ func (e *evaluator) evaluate(overview *group.Overview) tracing.Group {
 	metrics.StatusSince = e.statusSince(status, tracked)
 	if activity != nil {
 		metrics.Activity = e.summarize(activity, &metrics, tracked)
+	} else if len(overview.Offsets) == 0 {
+		metrics.Activity = summarizeFailedStarts(tracked, e.timing.Now)
 	}
 	return metrics
 }
@@ -225,7 +227,7 @@ func (e *evaluator) observe(topic *tracing.GroupTopic, series *tracing.GroupPart
 
 	sample.reading = progress.Remember(&sample.seen)
 	progress.search = sample.reading.Search
-	if progress.Trouble.OwnersLost > previous.Trouble.OwnersLost {
+	if progress.hasOffset() && progress.Trouble.OwnersLost > previous.Trouble.OwnersLost {
 		e.hasLostOwner = true
 	}
 

@@ -74,6 +74,17 @@ func (h *hang) persists(m group.ConnectedMember) bool {
 	return m.Committed && !hasAdvanced && !m.Closed
 }
 
+// hasContinued reports whether the active sidecar has since seen the member advance an offset. This sidecar cannot tell
+// that from a consumer's first commit in a partition, and librdkafka commits none until it gets to that partition.
+func (h *hang) hasContinued(r *report.Report) bool {
+	stoppedAt := r.Now.Add(-time.Since(h.since))
+
+	// A seek also moves the offsets of a member that hangs.
+	isLaterSeek := func(e group.Event) bool { return e.Action == group.SeekAction && e.At.After(stoppedAt) }
+	hasAdvanced := func(s lag.Stuck) bool { return s.Owner == h.member && s.AdvancedAt.Sub(stoppedAt) > commitSlack }
+	return slices.ContainsFunc(r.Stuck, hasAdvanced) && !slices.ContainsFunc(r.Events, isLaterSeek)
+}
+
 // Check returns an error that names a hung member and its partition, or nil.
 func (p *Probe) Check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -151,6 +162,11 @@ func (p *Probe) checkHang(ctx context.Context, r *report.Report, h *hang) error 
 // once the probe has failed for it, or its consumer has another member id.
 func (p *Probe) observe(r *report.Report, m group.ConnectedMember) *hang {
 	h := p.hangs[m.Consumer]
+	if h != nil && h.hasContinued(r) {
+		delete(p.hangs, m.Consumer)
+		h = nil
+	}
+
 	isFinal := h != nil && (h.hasFailed || h.member != m.ID)
 	if !isFinal {
 		h = cmp.Or(p.findHang(r, m), h)

@@ -31,6 +31,11 @@ type Observation struct {
 	ClockSkew float64 `json:"clock_skew_seconds,omitempty"`
 	// UnreadableTopics are those for which the login lacks the Read ACL, so their lag may be transaction markers.
 	UnreadableTopics []string `json:"unreadable_topics,omitempty"`
+
+	// Undated has the partitions whose offsets may have stopped earlier than the history shows.
+	Undated map[group.Partition]bool `json:"-"`
+	// Rewinds are the commits in the history that have lowered an offset.
+	Rewinds []group.Move `json:"-"`
 }
 
 // Sentences describes the evidence and its limits.
@@ -65,6 +70,19 @@ func (o *Observation) Sentences(now time.Time) (all []string) {
 			", so the lag may be transaction markers.")
 	}
 	return all
+}
+
+// isUndated reports whether an offset may have stopped earlier than its status says.
+func (r *Report) isUndated(o *group.OffsetDescription) bool {
+	return r.Observation != nil && r.Observation.Undated[group.Partition{Topic: o.Topic, Index: o.Partition}]
+}
+
+// formatStopped returns for how long an offset has not moved, given the earliest time at which it was seen.
+func (r *Report) formatStopped(o *group.OffsetDescription, since time.Time) string {
+	if r.isUndated(o) {
+		return "at least " + r.formatSince(since)
+	}
+	return r.formatSince(since)
 }
 
 // findDirectProblems is findProblems with the checks for which a broker reveals enough.
@@ -104,16 +122,6 @@ func (r *Report) checkClaim(p *problems) {
 			action, TargetName(rule.Topic, rule.Partition), r.formatSince(rule.Since))
 	}
 	p.add(text)("run this command again with --bootstrap set to one of those sidecars")
-}
-
-// checkFailedStarts reports members that come and go before the group's first commit, when no offset can be stuck.
-func (r *Report) checkFailedStarts(p *problems) {
-	if r.Observation == nil || r.Observation.RecentDepartures < repeatThreshold || r.committedCount() > 0 {
-		return
-	}
-	add := p.add(fmt.Sprintf("The group has recently lost %d members, and has never committed an offset.",
-		r.Observation.RecentDepartures))
-	add("check the consumers' logs: they may fail at startup, or on one of their first records")
 }
 
 // reportNoAdvance reports uncommitted partitions. Unlike a sidecar, a command has usually not seen their members start.

@@ -36,6 +36,28 @@ func (r *Report) checkFailures(p *problems) {
 		"Consumers have %s without making progress. The failure is at or after %s.", how, offsetNames(failing))))
 }
 
+// checkFailedStarts reports members that come and go before the group's first commit, when no offset can be stuck.
+func (r *Report) checkFailedStarts(p *problems) {
+	since := r.Now.Add(-diagnosis.MaxRestartDelay)
+	hasNeverCommitted := r.CanHaveStatus() && r.committedCount() == 0 && r.UpstreamError == ""
+	if !hasNeverCommitted || r.lackedACLSince(since) || r.isPaused() {
+		return
+	}
+
+	// A consumer that closes as it fails may never be seen by a scan, but it causes a rebalance.
+	rebalanced := r.failuresSince(since)
+	lost := max(r.FailedStarts, rebalanced.total-rebalanced.crashes)
+	if r.Observation != nil {
+		lost = max(lost, r.Observation.RecentDepartures)
+	}
+	if lost < lag.MinFailedStarts {
+		return
+	}
+	add := p.add(fmt.Sprintf("The group has recently lost %d members, and has never committed an offset.", lost))
+	add("check the consumers' logs: they may crash at startup or on one of their first records, " +
+		"or exceed max.poll.interval.ms with their first batch")
+}
+
 // checkStall reports assigned partitions whose offsets are overdue. It does not wait until they count as stalled.
 func (r *Report) checkStall(p *problems) {
 	stalled, since := r.partitionsWithStatus(diagnosis.StatusStalled), r.StatusSince
@@ -55,9 +77,13 @@ func (r *Report) checkStall(p *problems) {
 	if owner != nil {
 		who = fmt.Sprintf(" %s is assigned to %s.", partitionName(stalled[0]), owner)
 	}
+	if age := stalled[0].Behind; age != nil && r.isUndated(stalled[0]) {
+		who += " Its oldest unread record was written " + formatSeconds(*age) + " ago."
+	}
 	add := p.add(fmt.Sprintf(verdict+" Records have been waiting for %s, so a consumer is slow or stuck at or after %s "+
 		"(with automatic commits, perhaps just before).%s",
-		len(stalled), phrase.Quantity(len(r.Offsets), "partition"), r.formatSince(since), offsetNames(stalled), who))
+		len(stalled), phrase.Quantity(len(r.Offsets), "partition"), r.formatStopped(stalled[0], since),
+		offsetNames(stalled), who))
 	if r.memberLackedACL(stalled[0]) {
 		add("%s was recently rejected for a missing ACL: grant the ACL if you have not, "+
 			"and restart the consumer if it does not resume", owner)

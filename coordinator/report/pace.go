@@ -36,9 +36,13 @@ func (r *Report) checkBacklog(p *problems) {
 	case rates.Consumed > rates.Produced:
 		outlook = "is catching up"
 	default:
+		if slow := r.findSlowMembers(); slow != nil {
+			r.reportSlowMembers(slow, p)
+			return
+		}
 		outlook = "is not catching up"
 	}
-	add := p.add("The group has a backlog, and " + outlook + ". " + r.paceSummary(&worst))
+	add := p.add("The group has a backlog" + r.rewindClause() + ", and " + outlook + ". " + r.paceSummary(&worst))
 	r.adviseBackfill(add)
 }
 

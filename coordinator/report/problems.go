@@ -64,6 +64,7 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	r.checkTransactions(&p)
 	r.checkSeeks(&p)
 	r.checkFailures(&p)
+	r.checkFailedStarts(&p)
 	r.checkRebalance(&p)
 	r.checkMembers(&p)
 	if r.UsedBy == "" && !r.Held { // otherwise the offsets in the report are not the group's position
@@ -72,12 +73,13 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 		r.checkOpenTransactions(&p)
 		r.checkOutOfRange(&p)
 	}
-	r.checkRefusals(&p, func(f Refusal) bool { return !r.blocksTransactions(f) })
+	r.checkRefusals(&p, func(f Refusal) bool { return !r.blocksTransactions(f) && !r.hasOutlived(f) })
 	r.checkPauses(&p)
 	r.checkAdoption(&p)
 	impaired = len(p) > 0
 	// The group is consuming, but needs attention.
 	r.checkBacklog(&p)
+	r.checkRefusals(&p, r.hasOutlived)
 	r.checkOverwrite(&p)
 	r.checkMirroring(&p)
 	if r.Parked != "" {

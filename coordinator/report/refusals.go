@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -19,9 +20,9 @@ import (
 // maxRefusals is the number of refusals kept per group, and reported across all groups.
 const maxRefusals = 10
 
-// coordinatorErrorWindow replaces recentWindow for a refusal that says that the coordinator is unavailable. Clients
-// retry those, so it would recur if its cause persisted.
-const coordinatorErrorWindow = time.Minute
+// retryWindow is the time within which a refusal recurs if its client retries. It replaces recentWindow for one that
+// says that the coordinator is unavailable, which all clients retry.
+const retryWindow = time.Minute
 
 // lateCommitMargin is how long after a refusal the offsets of an earlier transaction may still appear in a report.
 const lateCommitMargin = time.Minute
@@ -129,7 +130,7 @@ func (f *Refusal) needsAttention(now time.Time) bool {
 	window := recentWindow
 	switch f.Error {
 	case kerr.CoordinatorNotAvailable.Message, kerr.CoordinatorLoadInProgress.Message, kerr.NotCoordinator.Message:
-		window = coordinatorErrorWindow
+		window = retryWindow
 	}
 	return now.Sub(f.At) < window && (f.Reason != group.RejectFormerMember || f.Count >= repeatThreshold)
 }
@@ -191,6 +192,17 @@ func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 			add("%s was rejected (%s): %s", f.Who(), f.Error, f.Hint)
 		}
 	}
+}
+
+// hasOutlived reports whether the group has kept consuming since f, and f's client does not seem to be retrying.
+func (r *Report) hasOutlived(f Refusal) bool {
+	isLaterCommand := func(e group.Event) bool { return e.At.After(f.At) }
+	hasEnded := r.Now.Sub(f.At) >= retryWindow || slices.ContainsFunc(r.Events, isLaterCommand)
+
+	// Kafka does not report when a relayed group has committed.
+	isRelayedAndMoving := r.describesUpstream() && r.Status == diagnosis.StatusMoving.String()
+	hasContinued := isRelayedAndMoving || len(r.topicsCommittedSince(f.At)) > 0
+	return hasEnded && hasContinued && !r.blocksTransactions(f)
 }
 
 // blocksTransactions reports whether f is a recent rejection of a transactional commit, with no commit since.

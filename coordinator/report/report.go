@@ -65,6 +65,8 @@ type Report struct {
 	Stalls []lag.Stuck   `json:"stalls,omitempty"` // see lag.Results.Stalls
 	Events []group.Event `json:"events,omitempty"` // seeks, pauses and resumes, newest last
 
+	FailedStarts int `json:"failed_starts,omitempty"` // see lag.Results.FailedStarts
+
 	Activity *tracing.GroupActivity `json:"activity,omitempty"`
 
 	ActiveSince time.Time         `json:"active_since"` // earlier events are not included
@@ -149,10 +151,11 @@ func (r *Report) addScan(results *lag.Results, groups *tracing.Groups) {
 	}
 }
 
-// AddStalls adds the stuck offsets and the stalls from the last scan.
+// AddStalls adds the stuck offsets, the stalls and the failed starts from the last scan.
 func (r *Report) AddStalls(results *lag.Results) {
 	r.Stuck = results.Stuck(r.Group, r.Now)
 	r.Stalls = results.Stalls(r.Group)
+	r.FailedStarts = results.FailedStarts(r.Group, r.Now)
 }
 
 // findGroupMetrics returns a group's metrics from the last scan, or nil.

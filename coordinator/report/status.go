@@ -138,7 +138,7 @@ func (r *Report) statusReason(status diagnosis.Status, all []*group.OffsetDescri
 		others = "; the same applies to " + phrase.Quantity(n, "other partition")
 	}
 	stuck := fmt.Sprintf("%s has been stuck at offset %s for %s with %s",
-		name, formatThousands(first.Offset), r.formatSince(first.StatusSince), unreadRecords(first))
+		name, formatThousands(first.Offset), r.formatStopped(first, first.StatusSince), unreadRecords(first))
 	neverCommitted := name + " has records but no consumer, and its previous consumers never committed an offset"
 	switch status {
 	case diagnosis.StatusStalled:
@@ -220,6 +220,10 @@ func (r *Report) checkStatus(p *problems) {
 	case status == diagnosis.StatusUncommitted:
 		verdict = "The group's progress in %d of %s is not known yet, because its members have committed none."
 	case status == diagnosis.StatusBehind && len(all) > len(r.stuckWith(lag.OpenTransaction)):
+		if slow := r.findSlowMembers(); slow != nil {
+			r.reportSlowMembers(slow, p)
+			return
+		}
 		verdict, evidence = "The group is too slow: it is falling behind on %d of %s.", ""
 	default:
 		return
@@ -253,13 +257,7 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 	}
 	behind := r.partitionsWithStatus(diagnosis.StatusBehind)
 	if len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() {
-		if r.sharesItsMember(behind[0]) {
-			add("add consumers (the group has %d for %s), or process each record faster",
-				len(r.Members), phrase.Quantity(len(r.Offsets), "partition"))
-		} else {
-			add("process each record faster, or add partitions to %s and then more consumers: "+
-				"%s already has a consumer to itself", behind[0].Topic, partitionName(behind[0]))
-		}
+		r.adviseOnCapacity(behind[0], add)
 	}
 
 	isLongUnread := slices.ContainsFunc(unread, func(o *group.OffsetDescription) bool {
@@ -267,6 +265,17 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 	})
 	if len(behind) > 0 || isLongUnread {
 		r.adviseBackfill(add)
+	}
+}
+
+// adviseOnCapacity adds advice for a partition whose member has more to read than it can.
+func (r *Report) adviseOnCapacity(o *group.OffsetDescription, add adviceFunc) {
+	if r.sharesItsMember(o) {
+		add("add consumers (the group has %d for %s), or process each record faster",
+			len(r.Members), phrase.Quantity(len(r.Offsets), "partition"))
+	} else {
+		add("process each record faster, or add partitions to %s and then more consumers: "+
+			"%s already has a consumer to itself", o.Topic, partitionName(o))
 	}
 }
 

@@ -36,6 +36,29 @@ func (r *Report) withUnseenMember(activeFor time.Duration) {
 	r.findDirectMembers()
 }
 
+// withReplay makes the group catch up after a rewind. A request was rejected some time ago.
+func (r *Report) withReplay(refusedAgo time.Duration) {
+	r.withLag("moving")
+	r.Offsets[0].Committed = r.Now
+	r.Activity = &tracing.GroupActivity{Backlog: true, Rates: &tracing.Rates{Consumed: 9, Produced: 5}, CatchUpSeconds: 200}
+	r.Refusals = []Refusal{refusedAt(r.Now.Add(-refusedAgo), group.RejectNonMember)}
+
+	at := r.Now.Add(-4 * time.Minute)
+	rewind := group.Move{Topic: "t", From: 700, To: 0, Written: at.UnixMilli()}
+	r.Events = []group.Event{{Action: group.SeekAction, At: at, Moves: []group.Move{rewind}}}
+}
+
+// withMembersBehind gives each member 10 records a second. The first falls behind.
+func (r *Report) withMembersBehind(seconds ...float64) {
+	for i, behind := range seconds {
+		r.Offsets = append(r.Offsets, group.OffsetDescription{
+			Topic: "t", Partition: int32(i), Offset: 100, Lag: new(int64(10 * behind)), Behind: &behind, Status: "moving",
+		})
+	}
+	r.Offsets[0].Status = "behind"
+	r.Activity = &tracing.GroupActivity{Backlog: true, Rates: &tracing.Rates{Consumed: 25, Produced: 30}}
+}
+
 var verdictCases = map[string]struct {
 	change    func(r *Report)
 	want, not string // "…" in want stands for any text
@@ -73,6 +96,37 @@ var verdictCases = map[string]struct {
 	"a consumer connects directly": {func(r *Report) {
 		r.withUnseenMember(time.Minute)
 	}, "c at 10.0.0.1 (bypasses", "b at 10.0.0.1 (bypasses"},
+
+	"a replay after an old refusal": {func(r *Report) {
+		r.withReplay(5 * time.Minute)
+	}, "since the rewind at 15:00:05…is catching up…in about 3 minutes…A request from", "is healthy"},
+	"a replay while a client is being refused": {func(r *Report) {
+		r.withReplay(5 * time.Second)
+	}, "A request from…is catching up", "is healthy"},
+	"a backlog after a replay has ended": {func(r *Report) {
+		r.withReplay(time.Hour)
+		r.Offsets[0].Offset = 700
+	}, "is catching up", "rewind"},
+
+	"one member lags": {func(r *Report) {
+		r.withMembersBehind(90, 3, 4)
+	}, "Member a at 10.0.0.1 is too slow…90 seconds behind in t-0…compare a at", "consumers"},
+	"one member lags, and its share of the traffic is small": {func(r *Report) {
+		r.withMembersBehind(90, 3, 4)
+		r.Offsets[0].Status = "moving"
+	}, "Member a at 10.0.0.1 is too slow", "consumers"},
+	"one member has most of the traffic": {func(r *Report) {
+		r.withMembersBehind(90, 3, 4)
+		r.Activity.Rates.Produced = 12
+	}, "Member a at…More records arrive there…add partitions", "restart"},
+	"all members lag": {func(r *Report) {
+		r.withMembersBehind(90, 70, 80)
+	}, "The group is too slow", "Member a"},
+
+	"a new group's members keep leaving": {func(r *Report) {
+		causes := []group.Cause{{Why: group.Joined, At: r.Now}, {Why: group.Left, At: r.Now}}
+		r.Rebalances = slices.Repeat([]group.Rebalance{{Ended: r.Now, Causes: causes}}, 3)
+	}, "lost 3 members, and has never committed…max.poll.interval.ms", "not known"},
 
 	"a backlog without rates": {func(r *Report) {
 		r.withLag("moving")

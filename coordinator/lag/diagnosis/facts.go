@@ -99,7 +99,8 @@ func (f *Facts) start(seen *Observation) {
 
 func (f *Facts) rememberOwner(seen *Observation) {
 	now := seen.Scan.Now
-	if seen.OwnersLost > 0 && f.Records.StuckSince > 0 {
+	hadRecords := f.Records.StuckSince > 0 || f.Records.Next == NoOffset
+	if seen.OwnersLost > 0 && hadRecords {
 		f.Trouble.OwnersLost += seen.OwnersLost
 		f.Trouble.LostAt = now
 	}

@@ -68,13 +68,17 @@ func (f *Facts) Measure(seen *Observation, reading *Reading, owner Member, pace 
 		Next:             f.Records.Next,
 		Owner:            f.standing(seen, owner),
 		FollowsOverdue:   f.Trouble.FollowsOverdue,
-		OwnersLost:       f.Trouble.OwnersLost,
 		SinceLoss:        scan.Now.Sub(f.Trouble.LostAt),
 		Stuck:            min(scan.Now.Sub(f.Position.MovedAt), reading.Age),
 		UsualWait:        f.UsualWait(owner),
 		Trend:            f.Trend.Direction,
 		Pace:             pace,
 		Alarm:            f.Trouble.Alarm,
+	}
+
+	// A quiet partition may never get an offset, however often its healthy consumers are restarted.
+	if seen.Offset >= 0 {
+		s.OwnersLost = f.Trouble.OwnersLost
 	}
 	if !f.Owner.IsPresent() {
 		s.Unowned = scan.Now.Sub(f.Owner.GoneSince)

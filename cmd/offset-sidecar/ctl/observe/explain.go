@@ -88,18 +88,17 @@ func (e *explanation) diagnose(ctx context.Context, options Options) error {
 		return err
 	}
 
-	ends := findPastEnds(ctx, e.cluster, e.latest(), topics, e.firstScan(timeline), e.tails.skew)
+	since := e.firstScan(timeline)
+	if timeline != nil && isCutShort(timeline) {
+		since = since.Add(-diagnosis.MaxUsualWait)
+	}
+	ends := findPastEnds(ctx, e.cluster, e.latest(), topics, since, e.tails.skew)
 	if ends == nil {
 		timeline = nil
 		e.observation = report.Observation{NoHistory: "the records' timestamps are in the future, or too slow to search"}
 	}
 
-	hasEnoughHistory := timeline != nil && (timeline.IsWhole || time.Since(timeline.Since) >= DefaultLimit)
-	if hasEnoughHistory && showsUsualWaits(timeline, e.latest()) {
-		e.useThresholds(diagnosis.Defaults)
-	} else {
-		e.useThresholds(watchThresholds())
-	}
+	e.useThresholds(thresholdsFor(timeline, e.latest(), e.firstScan(timeline), ends))
 	e.replay(ctx, timeline, ends)
 	e.scan(ctx)
 	if ctx.Err() != nil {
@@ -107,7 +106,7 @@ func (e *explanation) diagnose(ctx context.Context, options Options) error {
 	}
 
 	e.watchedFrom = e.readAt
-	mayWatch := options.Insist || !hasEnoughHistory
+	mayWatch := options.Insist || !isLongEnough(timeline) || e.isInDoubt()
 	if !mayWatch || options.Limit == 0 || e.isClear() {
 		return nil
 	}
@@ -161,18 +160,12 @@ func whyUnusable(timeline *offsetslog.Timeline, err error, hasCommitted bool) st
 		return "the cluster hides " + group.OffsetsTopic
 	case err != nil:
 		return fmt.Sprintf("%s cannot be read (%v)", group.OffsetsTopic, err)
+	case timeline.LacksMembers:
+		return group.OffsetsTopic + " has the group's members in an unknown format"
 	case timeline.Since.IsZero(), timeline.IsWhole && hasCommitted && len(timeline.Moves) == 0:
 		return group.OffsetsTopic + " has no trace of the group"
 	}
 	return ""
-}
-
-// showsUsualWaits reports whether a history is long enough to show how long the lagging partitions wait for a commit.
-func showsUsualWaits(timeline *offsetslog.Timeline, r *report.Report) bool {
-	if timeline.IsWhole || time.Since(timeline.Since) >= diagnosis.MaxUsualWait {
-		return true
-	}
-	return !slices.ContainsFunc(laggingPartitions(r), func(p group.Partition) bool { return len(timeline.Moves[p]) < 2 })
 }
 
 // firstScan returns the time at which the replay of a timeline starts, or the present if that is nil.
@@ -234,7 +227,7 @@ func (e *explanation) isClear() bool {
 		return false
 	case isCrashing, !r.CanHaveStatus(), len(r.Offsets)+len(r.Members) == 0:
 		return true
-	case len(e.turnover[r.Group].departures) > 0:
+	case len(e.turnover[r.Group].departures) > 0, e.isInDoubt():
 		return false
 	case activity.Backlog && e.readAt.Sub(e.watchedFrom) < minTrendWatch:
 		return false
@@ -257,8 +250,14 @@ func (e *explanation) addObservation() {
 		}
 	}
 
+	if e.past == nil {
+		return
+	}
+	r.Observation.Undated = e.past.undatedOffsets(r)
+	r.Observation.Rewinds = e.past.rewinds()
+
 	// After a watch, the history no longer has the last move or the last change of members.
-	if e.past == nil || r.Observation.Watched > 0 {
+	if r.Observation.Watched > 0 {
 		return
 	}
 	e.past.describeMoves(r.Observation)

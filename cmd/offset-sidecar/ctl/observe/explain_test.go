@@ -198,3 +198,31 @@ func TestAdvisedCommandsNameTheAddress(t *testing.T) {
 		}
 	})
 }
+
+func TestCompactionDoesNotMakeRareCommitsAStall(t *testing.T) {
+	w := world{commitEvery: 150 * second, compacted: true}
+	for w.keeps = 40 * second; w.keeps < 6*minute; w.keeps += 17 * second {
+		for w.age = hour + second; w.age < hour+w.commitEvery && !t.Failed(); w.age += 13 * second {
+			checkExplained(t, w, "is healthy", DefaultLimit)
+		}
+	}
+
+	// The surviving commit and the next one show the usual wait, so no watch is needed.
+	w.age = hour + 140*second
+	w.keeps = 160 * second
+	checkExplained(t, w, "is healthy", 0)
+}
+
+func TestStallThatMayPredateTheHistorySaysAtLeast(t *testing.T) {
+	w := world{age: hour, stuckAt: 47 * minute, keeps: 130 * second, compacted: true, repeats: true}
+	checkExplained(t, w, "is stalled.*for at least 2 minutes.*written 1[23] minutes ago", 0)
+	w.keeps = 10 * second
+	checkExplained(t, w, "is stalled.*for at least.*Watched", DefaultLimit)
+	w.keeps = 14 * minute
+	checkExplained(t, w, "is stalled.*waiting for 1[23] minutes", 0)
+}
+
+func TestExplainWatchesIfMembersDoNotDecode(t *testing.T) {
+	w := world{age: hour, stuckAt: 57 * minute, restarts: 14 * second, undecodable: true}
+	checkExplained(t, w, "been replaced.*unknown format.*Watched", DefaultLimit)
+}

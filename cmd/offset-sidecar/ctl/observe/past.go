@@ -163,3 +163,18 @@ func (p *past) describeMoves(o *report.Observation) {
 		o.MoveInterval = intervals[len(intervals)/2].Seconds()
 	}
 }
+
+// rewinds returns the moves in the timeline that have lowered an offset.
+func (p *past) rewinds() (all []group.Move) {
+	for partition, moves := range p.timeline.Moves {
+		for i := 1; i < len(moves); i++ {
+			if from, to := moves[i-1], moves[i]; to.Offset >= 0 && to.Offset < from.Offset {
+				all = append(all, group.Move{
+					Topic: partition.Topic, Partition: partition.Index,
+					From: from.Offset, To: to.Offset, Written: to.At.UnixMilli(),
+				})
+			}
+		}
+	}
+	return all
+}

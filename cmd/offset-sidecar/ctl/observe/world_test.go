@@ -34,6 +34,9 @@ type world struct {
 	failsAt     time.Duration // groups cannot be read after this
 	hasFuture   bool          // the first record has a timestamp in the future
 	hidden      bool
+	compacted   bool // the last commit before the history has survived
+	repeats     bool // the consumer commits even if the offset has not moved
+	undecodable bool // the records of the members
 
 	brokersAhead, producersAhead time.Duration
 
@@ -148,6 +151,14 @@ func (w *world) readHistory(context.Context, *report.Report, kadm.TopicDetails) 
 	from := w.now() - cmp.Or(w.keeps, w.now())
 	stamp := w.created.Add(w.brokersAhead).Add
 	t := &offsetslog.Timeline{Since: stamp(from), IsWhole: from == 0, Moves: map[group.Partition][]offsetslog.Move{}}
+	t.LacksMembers = w.undecodable
+	if w.compacted {
+		at := from - time.Second
+		if !w.repeats {
+			at = min(at, w.stuckAt)
+		}
+		t.Moves[orders] = []offsetslog.Move{{At: stamp(at.Truncate(w.commitEvery)), Offset: w.offsetAt(at)}}
+	}
 	for at := from; at <= w.now(); at += time.Second {
 		if offset := w.offsetAt(at); offset != w.offsetAt(at-time.Second) {
 			t.Moves[orders] = append(t.Moves[orders], offsetslog.Move{At: stamp(at), Offset: offset})

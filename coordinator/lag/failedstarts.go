@@ -1,0 +1,42 @@
+package lag
+
+import (
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// MinFailedStarts is how many members a group must lose before its first commit to be in a crash loop.
+const MinFailedStarts = 3
+
+// FailedStarts returns the most owners that any partition without an offset has recently lost.
+func (r *Results) FailedStarts(id string, now time.Time) (most int) {
+	partitions := r.progressOf(id)
+	for i := range partitions {
+		most = max(most, partitions[i].failedStarts(diagnosis.TimeOf(now)))
+	}
+	return most
+}
+
+func (p *partitionProgress) failedStarts(now diagnosis.Time) int {
+	if p.hasOffset() || !p.Trouble.CrashedRecently(now) {
+		return 0
+	}
+	return int(p.Trouble.OwnersLost)
+}
+
+// summarizeFailedStarts returns the activity of a group without offsets, which is nil unless it is in a crash loop.
+func summarizeFailedStarts(partitions []partitionProgress, now diagnosis.Time) *tracing.GroupActivity {
+	var crashing *tracing.Blocked
+	for i := range partitions {
+		if p := &partitions[i]; p.failedStarts(now) >= MinFailedStarts {
+			crashing = addBlocked(crashing, p)
+			crashing.CrashLoop = true
+		}
+	}
+	if crashing == nil {
+		return nil
+	}
+	return &tracing.GroupActivity{LagTrend: []int64{}, Blocked: crashing}
+}
