@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -21,6 +22,8 @@ type clientRegistry struct {
 	members  map[memberKey]ownMember // members.go
 
 	lastConsumerID uint64 // see consumerProgress
+
+	throttledUntil atomic.Int64 // Unix milliseconds; see Proxy.ThrottledUntil
 }
 
 // clientState is the state of one client. It is dropped when the client's last connection closes.

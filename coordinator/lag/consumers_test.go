@@ -383,6 +383,8 @@ func TestStatusVerdictAndProbeOfConsumers(t *testing.T) {
 				Members:    func() map[string][]group.ConnectedMember { return map[string][]group.ConnectedMember{"g": {a.member}} },
 				Report:     func(context.Context, string) (*report.Report, error) { return r, nil },
 				LastOutage: func() time.Time { return time.Time{} },
+
+				ThrottledUntil: func() time.Time { return time.Time{} },
 			}
 			changes, last := []string{}, ""
 			for a.now = 1; a.now <= 300; a.now++ {

@@ -8,6 +8,7 @@
 // A needless restart does harm, so it passes in these cases:
 //
 //   - There is no active sidecar, or the upstream cluster has been down within the minimum time.
+//   - A quota has held up fetches within that time. Consumers that share one can each get nothing for minutes.
 //   - The consumer stopped while its partitions were paused, or the group was migrating or rebalancing.
 //   - The member soon stopped at an offset at which another has stalled, which suggests a bad record.
 //   - Most members of a group of three or more have stopped, which suggests an outage downstream.

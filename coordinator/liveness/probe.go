@@ -35,6 +35,9 @@ type Probe struct {
 	LastOutage func() time.Time // of the upstream cluster
 	Logger     *slog.Logger
 
+	// ThrottledUntil is when a quota last kept a client of this sidecar from fetching.
+	ThrottledUntil func() time.Time
+
 	mu sync.Mutex
 	// failed holds the member for which the probe has failed at each position. The active sidecar knows that for all
 	// pods (lag.Stuck.Repeated), but only until a failover.
@@ -94,7 +97,7 @@ func (p *Probe) Check(ctx context.Context) error {
 
 	groups := p.Members()
 	p.forgetEndedHangs(groups)
-	if time.Since(p.LastOutage()) < p.MinStall {
+	if time.Since(p.LastOutage()) < p.MinStall || time.Since(p.ThrottledUntil()) < p.MinStall {
 		return nil
 	}
 

@@ -47,6 +47,8 @@ func newIncident() *incident {
 		},
 		Report:     func(context.Context, string) (*report.Report, error) { return &w.Report, nil },
 		LastOutage: func() time.Time { return time.Time{} },
+
+		ThrottledUntil: func() time.Time { return time.Time{} },
 	}
 	return w
 }
@@ -96,6 +98,7 @@ func TestProbePassesWhenUnsure(t *testing.T) {
 		"new owner":                 func(w *incident) { w.Stuck[0].Owner = "m1" },
 		"older active sidecar":      func(w *incident) { w.Stuck[0].StoppedAt = time.Time{} },
 		"recent outage":             func(w *incident) { w.probe.LastOutage = time.Now },
+		"starved by a quota":        func(w *incident) { w.probe.ThrottledUntil = time.Now },
 		"leader down":               func(w *incident) { w.leaderErr = errors.New("connection refused") },
 		"open transaction":          func(w *incident) { w.stableEnd = 7 },
 		"seek":                      func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Withheld}}} },

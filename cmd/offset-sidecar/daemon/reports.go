@@ -202,7 +202,7 @@ func (s *Sidecar) explain(r *report.Report) {
 func (s *Sidecar) consumerProbe() *liveness.Probe {
 	return &liveness.Probe{
 		MinStall: s.config.Admin.LivenessStall, Members: s.proxy.Members, Logger: s.logger,
-		Upstream: s.topicUpstream, LastOutage: s.upstream.LastOutage,
+		Upstream: s.topicUpstream, LastOutage: s.upstream.LastOutage, ThrottledUntil: s.proxy.ThrottledUntil,
 		Report: func(ctx context.Context, id string) (*report.Report, error) {
 			r := &report.Report{}
 			return r, s.fetchReport(ctx, api.OneReportConfig, id, r)
