@@ -87,6 +87,9 @@ func TestPauseWarnsOfLongLogWithoutOffset(t *testing.T) {
 		return strings.Contains(described, "no offset in t-3")
 	})
 
+	g.consumer.LeaveGroup()
+	g.expect("resume g", exit.OK, "warning: .*no offset in t-3.*will skip")
+
 	g.runPrinted(out, "--topic t:3 --to 1010 ")
 	assertLacks(t, g.expect("resume g", exit.OK), "will skip")
 	assertLacks(t, g.expect("describe g", exit.OK), "will skip")

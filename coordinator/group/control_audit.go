@@ -30,13 +30,13 @@ func (a Author) isValid() bool {
 	return len(a.User) <= MaxAuthorBytes && len(a.Reason) <= MaxAuthorBytes
 }
 
-// IsReport reports whether a command with this action only records a change that has been made.
-func (a Action) IsReport() bool {
+// IsRecordOnly reports whether a command with this action only records a change that has been made.
+func (a Action) IsRecordOnly() bool {
 	return a == ResetAction || a == DeleteAction || a == AdoptAction || a == HandoverAction
 }
 
-// report adds the event of a command whose action IsReport. The group need not exist.
-func (s *State) report(id string, cmd *Command, dryRun bool) error {
+// recordChange adds the event of a command whose action IsRecordOnly. The group need not exist.
+func (s *State) recordChange(id string, cmd *Command, dryRun bool) error {
 	if cmd.isMalformed(0) || len(id) > maxStringBytes || len(encodeJSON(cmd)) > maxPauseBytes {
 		return malformedCommand
 	}
@@ -68,6 +68,24 @@ func (s *State) addAutomaticResume(id string, pauses Pauses) {
 	if indexOfEvent(events, event.ID) < 0 {
 		s.putEvents(id, append(events, event))
 	}
+}
+
+// forgetMoves keeps only the targets of a deleted group's seeks and overwrites. Their moves would count as commits of a
+// later group with the same name.
+func (s *State) forgetMoves(id string) {
+	events := DecodeEvents(s.Lookup(EventsRecord, id))
+	if !slices.ContainsFunc(events, func(e Event) bool { return len(e.Moves) > 0 }) {
+		return
+	}
+
+	for i := range events {
+		event := &events[i]
+		for _, move := range event.Moves {
+			event.Targets = append(event.Targets, Target{Topic: move.Topic, Partition: move.Partition, Offset: move.To})
+		}
+		event.Moves = nil
+	}
+	s.putEvents(id, events)
 }
 
 // expireOrphanedEvents deletes the events of groups that do not exist, once the newest is old.

@@ -28,7 +28,7 @@ const (
 	PauseAction  Action = "pause"
 	ResumeAction Action = "resume"
 
-	// A command with one of these only records a change that has been made. See [Action.IsReport].
+	// A command with one of these only records a change that has been made. See [Action.IsRecordOnly].
 	ResetAction    Action = "reset" // of a group without members
 	DeleteAction   Action = "delete"
 	AdoptAction    Action = "adopt"
@@ -102,8 +102,8 @@ func attemptOf(cmd *Command, seeks []Seek, events []Event) attempt {
 // Run executes a command. With dryRun it only validates it. An error is a *Problem.
 func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	s := e.s
-	if cmd.Action.IsReport() {
-		return s.report(id, cmd, dryRun)
+	if cmd.Action.IsRecordOnly() {
+		return s.recordChange(id, cmd, dryRun)
 	}
 
 	g := s.findAndLoad(id)

@@ -26,7 +26,7 @@ type Event struct {
 	Action  Action    `json:"action"`
 	At      time.Time `json:"at"`
 	Until   time.Time `json:"until,omitzero"`    // of a pause
-	Targets []Target  `json:"targets,omitempty"` // of any command but a seek
+	Targets []Target  `json:"targets,omitempty"` // of an event without moves
 	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek or an overwrite has written
 
 	// Automatic is set for a resume at the end of a timed pause.

@@ -106,6 +106,7 @@ func (s *State) deleteControl(id string) {
 		c.uninstall(s)
 	}
 	Editor{s}.Put(ControlRecord, id, nil)
+	s.forgetMoves(id)
 }
 
 // controlVersion starts the values of the control and events records. JSON follows it.

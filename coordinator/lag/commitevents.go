@@ -61,7 +61,8 @@ func (c *Change) isPartOf(e group.Event) bool {
 		}
 		return t.Topic == c.Topic && t.Partition == c.Partition && t.Offset == c.Offset
 	}
-	return slices.ContainsFunc(e.Moves, isMove) || e.Action == group.ResetAction && slices.ContainsFunc(e.Targets, isTarget)
+	setsOffsets := e.Action == group.ResetAction || e.Action == group.SeekAction
+	return slices.ContainsFunc(e.Moves, isMove) || (setsOffsets && slices.ContainsFunc(e.Targets, isTarget))
 }
 
 // HideBackdated prepares the history for display. AddEvents dates the offset that a seek has replaced at BeforeSeek, for

@@ -48,7 +48,11 @@ func (r *testStore) replacement() *testStore {
 
 // One replica follows hour by hour. The other applies each day at once, and is then restarted or replaced.
 func TestMonthOfHistorySurvivesDeploys(t *testing.T) {
-	t.Parallel()
+	// The clock stands still, so no background pass runs on only one of them.
+	synctest.Test(t, testMonthOfHistory)
+}
+
+func testMonthOfHistory(t *testing.T) {
 	steady := openDated(t)
 	deployed := openWith(t, Options{Dir: t.TempDir(), RecordTime: parseDated})
 	for _, r := range []*testStore{steady, deployed} {

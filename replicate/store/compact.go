@@ -77,7 +77,7 @@ func (s *Store) compactLoop() {
 func (s *Store) countLeftovers() {
 	_, superseded, err := s.measureLog()
 	if err == nil {
-		s.compactor.addWritten(max(0, superseded))
+		s.compactor.addWritten(max(0, superseded-s.compactor.bytesSincePass.Load()))
 	}
 }
 

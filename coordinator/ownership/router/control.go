@@ -47,8 +47,8 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 		return
 	}
 
-	// A report needs no description, and its group may no longer exist.
-	if err == nil && cmd != nil && cmd.Action.IsReport() {
+	// Such a command needs no description, and its group may no longer exist.
+	if err == nil && cmd != nil && cmd.Action.IsRecordOnly() {
 		resp.Resources[0].ErrorMessage = new("{}")
 		rt.loop.Confirm(now, r, reply)
 		return
@@ -166,7 +166,7 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) err
 	owner := rt.loop.Machine().Owner(id)
 	exists := rt.state().Info(id).Exists
 	switch {
-	case cmd.Action.IsReport():
+	case cmd.Action.IsRecordOnly():
 		// The change has been made.
 		return nil
 	case cmd.Action == group.ResumeAction && exists:

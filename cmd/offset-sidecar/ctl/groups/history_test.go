@@ -35,6 +35,7 @@ func TestKafkaSuppliesThinnedCommits(t *testing.T) {
 	}
 	for want, inKafka := range map[string][]group.Commit{
 		"both 30 20 10":  {commit(301, 30), commit(201, 20), commit(101, 10)},
+		"both 30 21 10":  {commit(301, 29), commit(299, 31), commit(201, 21)}, // two are out of order
 		"sidecars 30 10": {commit(401, 40), commit(390, 30), commit(101, 10)}, // a newer commit, and a late copy
 	} {
 		local := &lag.CommitHistory{Now: time.Unix(400, 0), Commits: []group.Commit{commit(300, 30), commit(100, 10)}}

@@ -66,7 +66,8 @@ func readEvents(c *subcommand.Invocation, q *historyQuery, since time.Time) ([]g
 	case err != nil:
 		return recorded.AllEvents(), nil
 	case !hasEvents:
-		fmt.Fprintln(c.Stderr, "source: Kafka's history, which shows resets and deletions, but no names or reasons")
+		fmt.Fprintln(c.Stderr, "source: Kafka's history, which shows deletions and some resets of classic groups, "+
+			"but no names or reasons; omit --events to see every rewind")
 	}
 	history.Events = recorded.Events
 	return history.AllEvents(), nil

@@ -172,15 +172,32 @@ func addThinnedCommits(local, kafka *lag.CommitHistory) *sourcedHistory {
 		isKnown[historyPosition{c.TopicPartition(), c.Offset}] = true
 	}
 
+	byPartition := map[group.Partition][]group.Commit{}
+	for _, c := range local.Commits {
+		byPartition[c.TopicPartition()] = append(byPartition[c.TopicPartition()], c)
+	}
+
 	// Kafka was read later, so it may also have commits that are simply newer.
 	kafka.Commits = slices.DeleteFunc(kafka.Commits, func(c group.Commit) bool {
-		return isKnown[historyPosition{c.TopicPartition(), c.Offset}] || c.At.After(local.Now)
+		return isKnown[historyPosition{c.TopicPartition(), c.Offset}] || c.At.After(local.Now) ||
+			isOutOfOrder(c, byPartition[c.TopicPartition()])
 	})
 	if len(kafka.Commits) == 0 {
 		return &sourcedHistory{*local, sourceSidecars}
 	}
 	addMissingCommits(local, kafka)
 	return &sourcedHistory{*local, sourceBoth}
+}
+
+// isOutOfOrder reports whether a copy's delay, or the broker's clock, would make it look like a rewind beside the
+// sidecars' commits in its partition. Those are newest first.
+func isOutOfOrder(copied group.Commit, local []group.Commit) bool {
+	// The commits before this index are newer.
+	i, _ := slices.BinarySearchFunc(local, copied.At, func(c group.Commit, at time.Time) int { return at.Compare(c.At) })
+
+	isLate := i < len(local) && local[i].Offset > copied.Offset && withinCopyDelay(local[i].At, copied.At)
+	isEarly := i > 0 && local[i-1].Offset < copied.Offset && withinCopyDelay(local[i-1].At, copied.At)
+	return isLate || isEarly
 }
 
 // addMissingCommits adds Kafka's commits to the sidecars' history, except for its copies of theirs.

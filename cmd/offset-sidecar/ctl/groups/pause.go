@@ -202,7 +202,7 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	}
 
 	p.resumed, err = p.partitionsToReassign(ctx, d)
-	p.warnOfEarlierPause(d, p.resumed)
+	p.warnBeforeResume(ctx, d)
 	return true, err
 }
 
@@ -224,7 +224,7 @@ func (p *pauseChange) dropUnpausedTargets(pauses group.Pauses) {
 func (p *pauseChange) partitionsToReassign(ctx context.Context, d *group.Description) ([]group.Partition, error) {
 	partitions, err := p.kafka.subscribedPartitions(ctx, d)
 	return slices.DeleteFunc(partitions, func(partition group.Partition) bool {
-		return !d.Control.Pauses.Has(partition) || !anyCovers(p.cmd.Targets, partition.Topic, partition.Index)
+		return !d.Control.Pauses.Has(partition) || p.leavesOut(partition)
 	}), err
 }
 
@@ -234,8 +234,12 @@ func (k *kafkaClient) subscribedPartitions(ctx context.Context, d *group.Descrip
 	for _, m := range d.Members {
 		subscribed = append(subscribed, m.Topics...)
 	}
-	slices.Sort(subscribed)
-	topics, err := k.DescribeTopics(ctx, slices.Compact(subscribed))
+	return k.partitionsOf(ctx, subscribed)
+}
+
+// partitionsOf returns the partitions of topics, which may be named repeatedly.
+func (k *kafkaClient) partitionsOf(ctx context.Context, names []string) ([]group.Partition, error) {
+	topics, err := k.DescribeTopics(ctx, slices.Compact(slices.Sorted(slices.Values(names))))
 	if err != nil {
 		return nil, err
 	}

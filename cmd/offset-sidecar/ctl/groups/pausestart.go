@@ -25,6 +25,9 @@ import (
 // maxReplayedRecords is the longest log that a pause has a consumer read from its start.
 const maxReplayedRecords = 1000
 
+// topicLookupTimeout is how long a hanging broker may delay a pause or resume whose partitions all have an offset.
+const topicLookupTimeout = 2 * time.Second
+
 // uncommitted is a partition without an offset that a pause takes from the members.
 type uncommitted struct {
 	group.Partition
@@ -37,7 +40,12 @@ type uncommitted struct {
 // planStarts finds the partitions without an offset, and adds their starts to the command where that is safe. No error
 // prevents the pause.
 func (p *pauseChange) planStarts(ctx context.Context, d *group.Description) {
-	ctx, cancel := context.WithTimeout(ctx, remote.ListOffsetsTimeout)
+	// The lookups must not use up a short pause.
+	timeout := remote.ListOffsetsTimeout
+	if !p.cmd.Until.IsZero() {
+		timeout = min(timeout, time.Until(p.cmd.Until)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	partitions := p.consumedWithoutOffset(ctx, d)
@@ -83,6 +91,9 @@ func (p *pauseChange) checkStarts(ctx context.Context) {
 // consumedWithoutOffset returns, sorted, the command's partitions that members read or are about to, and that have no
 // offset.
 func (p *pauseChange) consumedWithoutOffset(ctx context.Context, d *group.Description) []group.Partition {
+	ctx, cancel := context.WithTimeout(ctx, topicLookupTimeout)
+	defer cancel()
+
 	// Without the topics' metadata, the assignments have to do.
 	partitions, _ := p.kafka.subscribedPartitions(ctx, d)
 	for _, m := range d.Members {
@@ -93,10 +104,7 @@ func (p *pauseChange) consumedWithoutOffset(ctx context.Context, d *group.Descri
 		}
 	}
 
-	partitions = slices.DeleteFunc(partitions, func(partition group.Partition) bool {
-		return !anyCovers(p.cmd.Targets, partition.Topic, partition.Index)
-	})
-	return withoutOffset(d, partitions)
+	return withoutOffset(d, slices.DeleteFunc(partitions, p.leavesOut))
 }
 
 // withoutOffset returns, sorted, those of the partitions in which the group has no offset.
@@ -152,9 +160,6 @@ func (k *kafkaClient) measureLogs(ctx context.Context, partitions []group.Partit
 // applyStartRules fetches the missing offsets as a consumer would. That makes the sidecars store the position of a
 // matching --start rule, which the pause then leaves alone.
 func (p *pauseChange) applyStartRules(ctx context.Context) {
-	if len(p.uncommitted) == 0 {
-		return
-	}
 	ctx, cancel := context.WithTimeout(ctx, remote.ListOffsetsTimeout)
 	defer cancel()
 
@@ -165,6 +170,10 @@ func (p *pauseChange) applyStartRules(ctx context.Context) {
 			indexes[u.Topic] = append(indexes[u.Topic], u.Index)
 		}
 	}
+	if len(indexes) == 0 {
+		return
+	}
+
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Group = p.group
 	for topic, partitions := range indexes {
@@ -294,6 +303,35 @@ func (p *pauseChange) printSeeks(w io.Writer, all []uncommitted, positionOf func
 		flags := topicArgs(targets[position]...) + " --to " + position + " --live"
 		phrase.Fprintf(w, "  %s\n", p.commandLine(group.SeekAction, flags))
 	}
+}
+
+// warnBeforeResume names the partitions to resume that have no offset. Without members, it goes by the topics in which
+// the group has offsets or pauses.
+func (p *pauseChange) warnBeforeResume(ctx context.Context, d *group.Description) {
+	if len(d.Members) > 0 {
+		p.warnOfEarlierPause(d, p.resumed)
+		return
+	}
+
+	var topics []string
+	for _, o := range d.Offsets {
+		topics = append(topics, o.Topic)
+	}
+	for _, rule := range d.Control.Pauses {
+		if rule.Topic != "" {
+			topics = append(topics, rule.Topic)
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, topicLookupTimeout)
+	defer cancel()
+	partitions, _ := p.kafka.partitionsOf(ctx, topics)
+	p.warnOfEarlierPause(d, slices.DeleteFunc(partitions, p.leavesOut))
+}
+
+// leavesOut reports whether the command does not apply to a partition.
+func (p *pauseChange) leavesOut(partition group.Partition) bool {
+	return !anyCovers(p.cmd.Targets, partition.Topic, partition.Index)
 }
 
 // warnOfEarlierPause names those of the partitions that are paused already, and still have no offset.
