@@ -8,4 +8,5 @@ runtime: subprocess
 runtimeConfig:
   platformCommand:
     - command: sh
-      args: ["${HELM_PLUGIN_DIR}/render"]
+      # Helm 4.0.0 sets the variable, but would expand ${HELM_PLUGIN_DIR} to nothing.
+      args: [-c, '. "$(printenv HELM_PLUGIN_DIR)/render"', render]
