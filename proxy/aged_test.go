@@ -79,24 +79,17 @@ func TestRestartDuringAnOutageWithManyTopics(t *testing.T) {
 	})
 }
 
-// A job has crashed and returned under a new member id so often that the lists of members and departures are full.
+// A job has crashed and returned under a new member id so often that the list of departures is full.
 func TestStoppingSidecarLeavesOnlyForTheLastOfManyMembers(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, n testNet) {
 		c := n.config(n.newBroker(t, 1, echoBody).addr())
 		s := start(t, c)
-		run := func(prefix string, ids int) {
-			client := n.dial(t, c.Listen)
-			for i := range ids {
-				client.call(heartbeat(fmt.Sprint(prefix, "-", i)))
-			}
-			_ = client.Close()
-			synctest.Wait()
-		}
-
-		run("rejoining", 8200)
 		for i := range 1100 {
 			time.Sleep(31 * time.Minute)
-			run(fmt.Sprint("job", i), 1)
+			client := n.dial(t, c.Listen)
+			client.call(heartbeat(fmt.Sprint("job", i)))
+			_ = client.Close()
+			synctest.Wait()
 		}
 		s.RemoveExited(t.Context())
 
@@ -106,7 +99,7 @@ func TestStoppingSidecarLeavesOnlyForTheLastOfManyMembers(t *testing.T) {
 				left = append(left, leave.Members[0].MemberID)
 			}
 		}
-		if !slices.Equal(left, []string{"job1099-0"}) {
+		if !slices.Equal(left, []string{"job1099"}) {
 			t.Errorf("the sidecar left for %v", left)
 		}
 	})

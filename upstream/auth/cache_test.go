@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 )
 
 // fakeServer issues numbered credentials that last an hour.
@@ -107,4 +110,26 @@ func TestCredentialsThatArriveExpiredAreNotUsed(t *testing.T) {
 	if _, _, err := i.get(t.Context(), "", time.Hour); err == nil || !strings.Contains(err.Error(), "expired at 1970") {
 		t.Errorf("got %v, want the time of expiry", err)
 	}
+}
+
+func TestLoginWaitsForASlowLookupOfTheIssuer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		resolver := dns.Resolver{
+			Connect: func(context.Context, string, string) (net.Conn, error) { return nil, nil },
+			Lookup: func(context.Context, string) ([]string, error) {
+				time.Sleep(2 * fetchWait)
+				return []string{"192.0.2.1"}, nil
+			},
+		}
+		cache := credentialCache[string]{fetch: func(ctx context.Context, _ string) (string, time.Time, error) {
+			_, err := resolver.Dial(ctx, "tcp", "issuer.test:443")
+			return "token", time.Time{}, err
+		}}
+
+		ctx, cancel := dns.WithTimeout(t.Context(), dialTimeout)
+		defer cancel()
+		if _, _, err := cache.get(ctx, "", fetchWait); err != nil || ctx.Err() != nil {
+			t.Error(err, ctx.Err())
+		}
+	})
 }
