@@ -116,7 +116,7 @@ func parentOf(pid int) (parent int, isRunning bool) {
 }
 
 // Each round kills an application, a worker, the launcher and a broker, in a random order and at random times. Every
-// new launcher has another client. BACKFILL_SEED selects another sequence.
+// new launcher draws its client. BACKFILL_SEED selects another sequence.
 func TestRandomKillsLoseNoRecord(t *testing.T) {
 	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("BACKFILL_SEED"), "1"), 10, 64)
 	rig.Check(t, err)

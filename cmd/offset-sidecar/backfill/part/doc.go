@@ -9,7 +9,8 @@
 // holds:
 //
 //   - Each range was delivered without a gap. The application neither fetched nor committed beyond what it had been
-//     sent, and retention took nothing that it asked for (fetch.go, requests.go).
+//     sent, and retention took nothing that it asked for (fetch.go, requests.go). The end of a log is delivered last
+//     and alone, so that this also catches a seek to it.
 //   - The last record of each range is committed, not counting markers and aborted records (cursor.go).
 //   - The members then revoked their partitions, and were all heard from after the final wait. A commit can precede
 //     the work, so the part fails if a member goes away after the first delivery (machine.go).
