@@ -40,6 +40,7 @@ func (c *conn) relay(s *slot) error {
 
 	up.noAcks.confirmUpTo(s.noAckSentBefore)
 	if s.apiKey == keyFetch {
+		c.proxy.noteThrottle(s.version, up.in.buffered())
 		if err := c.delayFetchAfterGap(s); err != nil {
 			return err
 		}
