@@ -1,0 +1,34 @@
+package groups
+
+import (
+	"flag"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/urfave/cli/v2"
+)
+
+func TestSavedStartIsLoweredButNeverRaised(t *testing.T) {
+	flags := flag.NewFlagSet("seek", flag.ContinueOnError)
+	path := flags.String("save", filepath.Join(t.TempDir(), "gap.json"), "")
+	saved := &savedSkips{
+		invocation: &subcommand.Invocation{Context: cli.NewContext(nil, flags, nil), Args: []string{"g"}},
+		logs:       map[group.Partition]rangefile.Range{{Topic: "t"}: {Topic: "t", Start: 10}},
+	}
+
+	for _, step := range []struct{ replaced, wantStart int64 }{{50, 50}, {70, 50}, {40, 40}, {noOffset, 10}} {
+		seek := change{position: position{Topic: "t", Offset: 100}, oldOffset: step.replaced}
+		if err := saved.widen([]change{seek}); err != nil {
+			t.Fatal(err)
+		}
+		file, err := rangefile.Read(*path)
+		want := rangefile.Ranges{{Topic: "t", Start: step.wantStart, Stop: 100}}
+		if err != nil || !slices.Equal(file.Ranges, want) {
+			t.Errorf("after replacing offset %d: got %v, %v; want %v", step.replaced, file.Ranges, err, want)
+		}
+	}
+}
