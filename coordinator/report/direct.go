@@ -42,7 +42,7 @@ type Observation struct {
 func (o *Observation) Sentences(now time.Time) (all []string) {
 	if !o.HistorySince.IsZero() {
 		all = append(all, fmt.Sprintf("Read the last %s of commits and members from %s.",
-			formatDuration(now.Sub(o.HistorySince)), group.OffsetsTopic))
+			phrase.Duration(now.Sub(o.HistorySince)), group.OffsetsTopic))
 	}
 	if o.NoHistory != "" {
 		all = append(all, "Commit times are unavailable, because "+o.NoHistory+".")
@@ -52,7 +52,7 @@ func (o *Observation) Sentences(now time.Time) (all []string) {
 	}
 
 	if !o.LastMove.IsZero() {
-		text := "The group's offsets last moved " + formatDuration(now.Sub(o.LastMove)) + " ago"
+		text := "The group's offsets last moved " + phrase.Duration(now.Sub(o.LastMove)) + " ago"
 		if o.MoveInterval >= 2 {
 			text += ", and before that about every " + formatSeconds(o.MoveInterval)
 		}
@@ -151,7 +151,7 @@ func (r *Report) adviseOnAbsentConsumers(o *group.OffsetDescription, add adviceF
 		add("if the consumers are running, restart them: one that hangs leaves its group after max.poll.interval.ms")
 	case waitedBeforeLeaving >= diagnosis.Defaults.Stall:
 		add("the last member had not advanced for %s when it left, so it may hang and have exceeded "+
-			"max.poll.interval.ms: restart it if it is still running", formatDuration(waitedBeforeLeaving))
+			"max.poll.interval.ms: restart it if it is still running", phrase.Duration(waitedBeforeLeaving))
 	}
 	add("start the group's consumers if they are stopped; to see where they will continue: '%s'",
 		r.peekCommand([]*group.OffsetDescription{o}))
@@ -226,7 +226,7 @@ func (r *Report) formatLag() string {
 	case len(known) == 0:
 		return "an unknown lag"
 	}
-	return "a lag of " + formatThousands(totalLag(known...))
+	return "a lag of " + phrase.Thousands(totalLag(known...))
 }
 
 // peekCommand returns the command that shows the records at some offsets. Only sidecars can choose the partitions.

@@ -44,9 +44,13 @@ func (r *Report) checkFailedStarts(p *problems) {
 		return
 	}
 
-	// A consumer that closes as it fails may never be seen by a scan, but it causes a rebalance.
-	rebalanced := r.failuresSince(since)
-	lost := max(r.FailedStarts, rebalanced.total-rebalanced.crashes)
+	// A consumer that closes as it fails may never be seen by a scan, but it causes a rebalance. So does a rollout, which
+	// is the likelier cause if there is no record to fail on.
+	lost := r.FailedStarts
+	if !r.hasOnlyEmptyLogs() {
+		rebalanced := r.failuresSince(since)
+		lost = max(lost, rebalanced.total-rebalanced.crashes)
+	}
 	if r.Observation != nil {
 		lost = max(lost, r.Observation.RecentDepartures)
 	}
@@ -56,6 +60,14 @@ func (r *Report) checkFailedStarts(p *problems) {
 	add := p.add(fmt.Sprintf("The group has recently lost %d members, and has never committed an offset.", lost))
 	add("check the consumers' logs: they may crash at startup or on one of their first records, " +
 		"or exceed max.poll.interval.ms with their first batch")
+}
+
+// hasOnlyEmptyLogs reports whether all of the group's partitions are known to have no records.
+func (r *Report) hasOnlyEmptyLogs() bool {
+	mayHaveRecords := func(o group.OffsetDescription) bool {
+		return o.End == nil || (*o.End > 0 && (o.Start == nil || *o.Start < *o.End))
+	}
+	return len(r.Offsets) > 0 && !slices.ContainsFunc(r.Offsets, mayHaveRecords)
 }
 
 // checkStall reports assigned partitions whose offsets are overdue. It does not wait until they count as stalled.

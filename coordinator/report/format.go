@@ -3,9 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -19,38 +17,17 @@ func partitionName(o *group.OffsetDescription) string {
 	return fmt.Sprintf("%s-%d", o.Topic, o.Partition)
 }
 
-// formatThousands formats n with thousands separators, as in "16,000".
-func formatThousands(n int64) string {
-	text := strconv.FormatInt(n, 10)
-	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
-
 // formatSince formats the time elapsed since then, as in "21 minutes".
-func (r *Report) formatSince(then time.Time) string { return formatDuration(r.Now.Sub(then)) }
-
-func formatDuration(d time.Duration) string {
-	for _, unit := range []struct {
-		length time.Duration
-		name   string
-	}{{24 * time.Hour, "day"}, {time.Hour, "hour"}, {time.Minute, "minute"}} {
-		if d >= 2*unit.length {
-			return phrase.Quantity(int(d/unit.length), unit.name)
-		}
-	}
-	return phrase.Quantity(int(math.Round(max(0, d.Seconds()))), "second")
-}
+func (r *Report) formatSince(then time.Time) string { return phrase.Duration(r.Now.Sub(then)) }
 
 // formatDeadline formats a deadline as in "15:06:05Z (2 minutes from now)".
 func (r *Report) formatDeadline(then time.Time) string {
-	return fmt.Sprintf("%s (%s from now)", then.Format(timeOfDay), formatDuration(then.Sub(r.Now)))
+	return fmt.Sprintf("%s (%s from now)", then.Format(timeOfDay), phrase.Duration(then.Sub(r.Now)))
 }
 
 // formatSessionLeft formats the time until a member's session expires.
 func (r *Report) formatSessionLeft(m *group.MemberDescription) string {
-	return formatDuration(millis(m.SessionTimeout) - r.Now.Sub(m.LastSeen))
+	return phrase.Duration(millis(m.SessionTimeout) - r.Now.Sub(m.LastSeen))
 }
 
 // formatAssignment formats partitions as in "orders 0-3, payments 1 3".

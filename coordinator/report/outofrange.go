@@ -30,7 +30,7 @@ func (r *Report) checkOutOfRange(p *problems) {
 
 	o := &r.Offsets[i]
 	add := p.add(fmt.Sprintf("The committed offset for %s is out of range: it is %s, but the log ends at %s.",
-		partitionName(o), formatThousands(o.Offset), formatThousands(*o.End)))
+		partitionName(o), phrase.Thousands(o.Offset), phrase.Thousands(*o.End)))
 	add("reset the group to a valid offset, or its consumers will fall back to auto.offset.reset: "+
 		"'%s %s --topic %s:%d --to latest%s' (or --to earliest)",
 		r.groupsCommand("seek"), phrase.ShellQuote(r.Group), o.Topic, o.Partition, r.liveFlag())
@@ -50,7 +50,7 @@ func (r *Report) checkDeletedRecords(p *problems) {
 
 	o := expired[0]
 	add := p.add(fmt.Sprintf("Records in %s were deleted before the group consumed them: its committed offset is "+
-		"%s, but the log now starts at %s.", partitionName(o), formatThousands(o.Offset), formatThousands(*o.Start)))
+		"%s, but the log now starts at %s.", partitionName(o), phrase.Thousands(o.Offset), phrase.Thousands(*o.Start)))
 
 	atRisk := slices.DeleteFunc(expired, func(o *group.OffsetDescription) bool { return !r.maySubscribeTo(o.Topic) })
 	isTroubled := func(o *group.OffsetDescription) bool { return diagnosis.StatusOf(o.Status) > diagnosis.StatusMoving }

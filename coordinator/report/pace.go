@@ -118,16 +118,16 @@ func LagNote(a *tracing.GroupActivity) string {
 		return ""
 	}
 	return fmt.Sprintf("The lag leaves out %s without a commit, with up to %s more to read.",
-		phrase.Quantity(a.Uncommitted.Partitions, "partition"), formatThousands(a.Uncommitted.Records))
+		phrase.Quantity(a.Uncommitted.Partitions, "partition"), phrase.Thousands(a.Uncommitted.Records))
 }
 
 func formatRate(perSecond float64) string {
 	if perSecond < 10 {
 		return fmt.Sprintf("%.2g", perSecond)
 	}
-	return formatThousands(int64(perSecond + 0.5))
+	return phrase.Thousands(int64(perSecond + 0.5))
 }
 
 func formatSeconds(n float64) string {
-	return formatDuration(time.Duration(min(n, 1e9) * float64(time.Second)))
+	return phrase.Duration(time.Duration(min(n, 1e9) * float64(time.Second)))
 }

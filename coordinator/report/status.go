@@ -138,7 +138,7 @@ func (r *Report) statusReason(status diagnosis.Status, all []*group.OffsetDescri
 		others = "; the same applies to " + phrase.Quantity(n, "other partition")
 	}
 	stuck := fmt.Sprintf("%s has been stuck at offset %s for %s with %s",
-		name, formatThousands(first.Offset), r.formatStopped(first, first.StatusSince), unreadRecords(first))
+		name, phrase.Thousands(first.Offset), r.formatStopped(first, first.StatusSince), unreadRecords(first))
 	neverCommitted := name + " has records but no consumer, and its previous consumers never committed an offset"
 	switch status {
 	case diagnosis.StatusStalled:
@@ -345,6 +345,6 @@ func unreadRecords(all ...*group.OffsetDescription) string {
 	case 1:
 		return "1 unread record"
 	default:
-		return formatThousands(n) + " unread records"
+		return phrase.Thousands(n) + " unread records"
 	}
 }

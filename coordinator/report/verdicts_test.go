@@ -127,6 +127,11 @@ var verdictCases = map[string]struct {
 		causes := []group.Cause{{Why: group.Joined, At: r.Now}, {Why: group.Left, At: r.Now}}
 		r.Rebalances = slices.Repeat([]group.Rebalance{{Ended: r.Now, Causes: causes}}, 3)
 	}, "lost 3 members, and has never committed…max.poll.interval.ms", "not known"},
+	"a new group is rolled out on an empty topic": {func(r *Report) {
+		causes := []group.Cause{{Why: group.Joined, At: r.Now}, {Why: group.Left, At: r.Now}}
+		r.Rebalances = slices.Repeat([]group.Rebalance{{Ended: r.Now, Causes: causes}}, 3)
+		r.Offsets = []group.OffsetDescription{{Topic: "t", Offset: -1, End: new(int64(0))}}
+	}, "", "lost 3 members"},
 
 	"a backlog without rates": {func(r *Report) {
 		r.withLag("moving")
