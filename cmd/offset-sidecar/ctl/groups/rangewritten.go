@@ -68,7 +68,9 @@ func (q *rangeQuery) findWritten(ctx context.Context) (*rangeResult, error) {
 
 		stop, err = q.kafka.endOfWritten(ctx, log, q.to, log.end)
 		if err != nil {
-			result.warnings.addPartition(at, "cannot search for records whose timestamps are out of order: %v", err)
+			result.warnings.addPartition(at, "the range extends to the end of the log, because the search for records "+
+				"whose timestamps are out of order has failed: %v", err)
+			stop = log.end
 		}
 		return log.firstInside, stop, nil
 	})
