@@ -40,6 +40,7 @@ type bootstrapper struct {
 	removed bool
 
 	members        func() []gossip.Member
+	isJoinPending  func() bool   // reports whether the first attempt to join is still running; may be nil
 	joinError      func() string // returns why joining failed, or ""; may be nil
 	membersChanged func() <-chan struct{}
 	queryPeer      func(ctx context.Context, node string) (nodeInfo, error)
@@ -100,9 +101,11 @@ func (b *bootstrapper) run(ctx context.Context) error {
 		} else if advice != "" {
 			why = advice
 		} else {
+			// A slow name server must not make this node believe that it is alone.
+			isLooking := time.Now().Before(discoveryEnd) || b.isJoinPending != nil && b.isJoinPending()
 			var created bool
 			var err error
-			created, why, err = b.attemptBootstrap(ctx, !time.Now().Before(discoveryEnd))
+			created, why, err = b.attemptBootstrap(ctx, !isLooking)
 			bootstrapped := created && err == nil
 			if bootstrapped || ctx.Err() != nil {
 				return nil

@@ -255,6 +255,19 @@ func TestJoinAloneNeverBootstraps(t *testing.T) {
 	})
 }
 
+func TestSoleNodeBootstrapsOnlyAfterItsFirstJoinAttempt(t *testing.T) {
+	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
+		resolvedAt := time.Now().Add(20 * time.Second)
+		n.start("a", expecting(1), func(p *bootstrapPeer) {
+			p.isJoinPending = func() bool { return time.Now().Before(resolvedAt) }
+		})
+		time.Sleep(19 * time.Second)
+		n.expect()
+		time.Sleep(5 * time.Second)
+		n.expect("a")
+	})
+}
+
 func TestLowestExpectedNodeBootstraps(t *testing.T) {
 	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		for _, id := range []string{"c", "b"} {

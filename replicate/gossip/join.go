@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 )
 
 // JoinOutcome classifies an attempt to join. If the addresses fail in different ways, the highest value applies.
@@ -113,9 +115,9 @@ func (g *Pool) liveAddresses() map[string]bool {
 
 // joinOnce tries every seed address that is not already a member. The first success discovers most other members.
 func (g *Pool) joinOnce() {
+	addresses, problems := g.seeds(g.transport.ctx)
 	ctx, cancel := context.WithTimeout(g.transport.ctx, 2*streamTimeout)
 	defer cancel()
-	addresses, problems := g.seeds(ctx)
 	unresolved, outcome := len(problems) > 0 && len(problems) == len(g.config.Join), Joined
 	if alone, _ := g.connectivity(); alone && g.config.LoadAddresses != nil {
 		addresses = append(addresses, g.config.LoadAddresses()...)
@@ -202,6 +204,9 @@ func lastLine(err error) string {
 
 // seeds resolves the --join addresses, excluding our own.
 func (g *Pool) seeds(ctx context.Context) (addresses, problems []string) {
+	ctx, cancel := context.WithTimeout(ctx, dns.LookupTimeout)
+	defer cancel()
+
 	own := g.Addr()
 	for _, seed := range g.config.Join {
 		host, port, err := net.SplitHostPort(seed)

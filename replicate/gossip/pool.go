@@ -18,6 +18,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
+	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 )
 
 // Pool is this sidecar's view of the gossip pool: the list of all sidecars in its cluster.
@@ -205,7 +206,7 @@ func (g *Pool) resolveOne(host string) (string, error) {
 	if net.ParseIP(host) != nil {
 		return host, nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), streamTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), dns.LookupTimeout)
 	defer cancel()
 	found, err := g.config.Lookup(ctx, host)
 	if err == nil && len(found) == 0 {
