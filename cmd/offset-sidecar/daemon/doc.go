@@ -6,7 +6,7 @@
 // of the child command, and then drains the clients. With --auto-recover a sidecar replaces its core, the
 // part that belongs to one cluster, behind the running proxy (core.go, recover.go).
 //
-// The package also adapts to the process's memory and open file limits (memory.go, proc_linux.go), and serves the
+// The package also adapts to the process's memory and open file limits (memory.go, filelimit_linux.go), and serves the
 // socket that the container image's health check uses (container.go).
 //
 // It takes a finished configuration and does not parse the command line. It contains neither the embedded broker of
