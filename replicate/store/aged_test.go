@@ -121,3 +121,36 @@ func TestLogIsCompactedDespiteShortRuns(t *testing.T) {
 		r.close()
 	})
 }
+
+// An application with a new group id at each start deletes more keys than one rewrite can expire.
+func TestManyExpiredKeysStayDeletedAfterDeploys(t *testing.T) {
+	r := openWith(t, Options{Dir: t.TempDir()})
+	r.mustStore(entries(1, 1, 1, 8))
+	if err := r.Configuration(1, 1, raft.EncodeConfiguration(testConfiguration)); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		var written, deleted []Record
+		for i := range maxTombstonesPerRewrite {
+			key := fmt.Sprint(r.State().Index, "-", i)
+			written = append(written, rec(0, key, "1"))
+			deleted = append(deleted, tombstone(0, key))
+		}
+		r.apply(written...)
+		r.apply(deleted...)
+	}
+	r.apply(rec(0, "live", "1"))
+	r.flushAll()
+	if err := r.compactAt(time.Now().Add(tombstoneAge + time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+
+	r.reopen()
+	r = r.replacement()
+	if got := r.latest(); len(got) != 1 || got["0/live"] != "1" {
+		t.Errorf("%d keys have a value, want only the live one", len(got))
+	}
+	if left := len(r.read(0, 0)); left != 1 {
+		t.Errorf("%d records are left, want only the live one", left)
+	}
+}
