@@ -27,6 +27,9 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 	if err := config.Validate(false); err != nil {
 		return exit.UsageError(err)
 	}
+	if err := checkDemo(c, child, config); err != nil {
+		return err
+	}
 	logger, kafkaDir := newLogger(c.Stderr, config), ""
 	if config.DataDir != "" { // the broker and the sidecar each get a subdirectory
 		kafkaDir = filepath.Join(config.DataDir, "kafka")
@@ -46,6 +49,9 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 	config.Upstream.Seeds = kafka.Addrs()
 	// Nothing else uses the embedded broker's groups.
 	config.Mirror.Transactions, config.Mirror.Every = true, time.Second
+	if c.Bool("demo") {
+		return l.serveDemo(c, config, logger)
+	}
 	return l.serve(c, child, config, logger, func(s *daemon.Sidecar) {
 		if child == nil { // do not mix the banner into the child's output
 			fmt.Fprintf(c.Stdout, devBanner, s.Addr(), storageNote(kafkaDir), dashboardNote(s.Status().Admin))

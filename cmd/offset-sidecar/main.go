@@ -49,7 +49,7 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 			l.run, subcommand.Flags("run")),
 		p.NewCommand("dev [-- COMMAND…]",
 			"run a sidecar with an embedded Kafka broker, for local development",
-			l.dev, subcommand.Flags("dev")),
+			l.dev, demoFlag, subcommand.Flags("dev")),
 		subcommand.CommandGroup("config", "inspect the configuration",
 			p.NewCommand("print",
 				"print the settings of 'run' and their sources, as YAML that --config accepts",

@@ -20,6 +20,7 @@ type Process struct {
 	Exit        func(code int) // exits immediately
 	MemoryLimit int64          // bytes available to Go; 0 means unlimited
 	OnReady     func(*Sidecar) // called when the sidecar becomes ready; may be nil
+	OnDrain     func()         // called before the sidecar waits for its clients to disconnect; may be nil
 	Command     *Command       // the child process; may be nil
 }
 
@@ -120,6 +121,9 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	defer cancel()
 	go s.proxy.WatchExits(ctx) // while stepping down, because SIGKILL may be a second away
 	p.Command.sendSignal(sig)
+	if p.OnDrain != nil {
+		p.OnDrain()
+	}
 	blocked := time.AfterFunc(maxLeaveTimeout, func() { // on a full disk, the database waits for space
 		s.logger.Error("recovery is blocked, exiting")
 		p.Command.kill()
