@@ -105,7 +105,7 @@ func run(c *subcommand.Invocation) error {
 	if slices.Contains(r.command, "--execute") {
 		fmt.Fprintln(c.Stdout, "--execute after -- is an argument of the application; put it before --.")
 	}
-	fmt.Fprintln(c.Stdout, subcommand.DryRunNotice(len(p.parts) > 0))
+	fmt.Fprintln(c.Stdout, subcommand.DryRunNotice(len(p.parts) > 0 && len(p.objections) == 0))
 	return nil
 }
 

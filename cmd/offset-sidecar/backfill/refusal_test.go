@@ -1,0 +1,23 @@
+package backfill
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+func TestPlanThatWouldBeRefusedDoesNotSuggestExecute(t *testing.T) {
+	addr, admin := startKafka(t)
+	compact := []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}
+	if _, err := admin.AlterTopicConfigs(t.Context(), compact, "orders"); err != nil {
+		t.Fatal(err)
+	}
+
+	path := writeRange(t, rangefile.Range{Topic: "orders", Start: 5, Stop: 15})
+	out := expectRun(t, []string{path, "--upstream", addr}, 0, "would be refused: topic orders is compacted")
+	if strings.Contains(out, "add --execute") {
+		t.Errorf("the plan suggests what it has ruled out:\n%s", out)
+	}
+}
