@@ -2,6 +2,7 @@ package groups
 
 import (
 	"io"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -29,7 +30,24 @@ func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
 		members := phrase.Quantity(len(d.Members), "member")
 		phrase.Fprintf(out, "This affects %d of %s: %s.\n", len(affected), members, names)
 	}
-	phrase.Fprintf(out, "%s\n", rebalanceEffect(d, hasEager))
+
+	stopsEverything := len(affected) > 0 && !keepsAnyPartition(d, withheld)
+	if hasEager || !stopsEverything {
+		phrase.Fprintf(out, "%s\n", rebalanceEffect(d, hasEager))
+	}
+}
+
+// keepsAnyPartition reports whether a member of a group has a partition that is not withheld.
+func keepsAnyPartition(d *group.Description, withheld []group.Target) bool {
+	for i := range d.Members {
+		for _, owned := range d.Members[i].Partitions {
+			isKept := func(index int32) bool { return !anyCovers(withheld, owned.Topic, index) }
+			if slices.ContainsFunc(owned.Partitions, isKept) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // rebalanceEffect returns what a rebalance does to the partitions that a command does not name.

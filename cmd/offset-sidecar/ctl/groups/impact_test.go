@@ -39,3 +39,20 @@ func TestPlanNamesEveryoneWhoStops(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanForAllPartitionsMentionsNoOthers(t *testing.T) {
+	for _, groupType := range []string{group.ClassicType, group.ConsumerType} {
+		d := &group.Description{Type: groupType, Protocol: "cooperative-sticky", Members: []group.MemberDescription{{
+			MemberName: group.MemberName{Client: "a"},
+			Type:       groupType,
+			Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{0, 1}}},
+		}}}
+
+		var all, one strings.Builder
+		printImpact(&all, d, []group.Target{{Topic: "t", Partition: group.AllPartitions}})
+		printImpact(&one, d, []group.Target{{Topic: "t", Partition: 1}})
+		if all.String() != "This affects 1 of 1 member: a.\n" || !strings.Contains(one.String(), "Other partitions") {
+			t.Errorf("%s: got %q for all partitions, and %q for one", groupType, &all, &one)
+		}
+	}
+}
