@@ -29,7 +29,7 @@ type workload struct {
 // requestCounts has the number of upstream requests by name.
 type requestCounts map[string]int
 
-// These are the counts in docs/guides/broker-operators.md, apart from the Metadata requests that package upstream adds.
+// These are the counts in docs/reference/broker-load.md, apart from the Metadata requests that package upstream adds.
 func TestUpstreamRequestsPerMinute(t *testing.T) {
 	const seldom = 5 * time.Second
 

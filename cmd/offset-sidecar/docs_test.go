@@ -185,14 +185,14 @@ func commandSections(commands []commandDoc) string {
 	return page.String() + strings.Join(shared, "")
 }
 
-func TestReadmeShowsWhatDevPrints(t *testing.T) {
-	readme, err := os.ReadFile("../../README.md")
+func TestManualShowsWhatDevPrints(t *testing.T) {
+	page, err := os.ReadFile("../../docs/getting-started.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	firstLine, _, _ := strings.Cut(strings.TrimSpace(devBanner), "\n")
-	if !strings.Contains(string(readme), firstLine) {
-		t.Error("README.md does not show the first line that dev prints")
+	if !strings.Contains(string(page), firstLine) {
+		t.Error("getting-started.md does not show the first line that dev prints")
 	}
 }
 

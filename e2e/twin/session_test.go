@@ -14,7 +14,7 @@ import (
 
 var sessions = flag.String("sessions", "30s", "the session timeouts that TestShortSessionSurvives tries, with commas")
 
-// The Kubernetes guide names the shortest session timeout with which no running consumer loses its membership.
+// docs/performance.md#short-sessions names the shortest session timeout with which no running consumer loses its membership.
 func TestShortSessionSurvives(t *testing.T) {
 	rig.LongOnly(t, "it waits for several sessions to expire")
 	type variant struct {

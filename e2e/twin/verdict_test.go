@@ -24,7 +24,7 @@ var acceptedDifferences = []struct {
 	{"The first sidecar starts", 15 * time.Second, func(e episode) bool { return e.startedFirstSidecar }},
 	{"A sidecar is down for 10 s", 20 * time.Second, func(e episode) bool { return e.has("crash-sidecar") }},
 	{"A majority of the voters is lost", 25 * time.Second, func(e episode) bool { return e.lostMajority }},
-	{"A KIP-848 member hangs or dies while the group migrates", 25 * time.Second, func(e episode) bool {
+	{"A KIP-848 member dies in a migration, or hangs in an automatic one", 25 * time.Second, func(e episode) bool {
 		memberFailed := e.hadHungMember || e.hadBusyMember || e.has("lose", "crash")
 		return e.kind == "kip848" && memberFailed && e.migrated
 	}},
@@ -42,7 +42,7 @@ var acceptedDifferences = []struct {
 	{"All pods are lost, and one returns with its disk", 55 * time.Second, func(e episode) bool {
 		return e.lostAllPods && e.has("return")
 	}},
-	{"You migrate a group with a hung member", 300 * time.Second, func(e episode) bool {
+	{"You run `handover` or `adopt` beside a hung member", 300 * time.Second, func(e episode) bool {
 		return e.hadHungMember && e.has("handover", "adopt")
 	}},
 }

@@ -171,7 +171,7 @@ func TestRules(t *testing.T) {
 }
 
 func TestManualShowsTheRules(t *testing.T) {
-	const page = "docs/guides/monitoring.md"
+	const page = "docs/internals/status-rules.md"
 	manual, err := os.ReadFile("../../../" + page)
 	if err != nil {
 		t.Fatal(err)
