@@ -18,6 +18,7 @@
 //	proxy         listeners, bad requests, broker outages and __consumer_offsets
 //	limits        little memory, CPU or disk, large loads and short-lived credentials
 //	operations    commands, signals, telemetry, manifests and the examples
+//	demo          the demo, the backfill example, and the output that the manual shows
 //	page          the dashboard, in Chromium
 //	twin          an application's life, with sidecars and without at the same time
 //	soak          random faults under load
