@@ -58,7 +58,8 @@ Clients:   bootstrap.servers = %s
 		fmt.Fprintf(&text, "  %s\n    %s\n", step.purpose, command)
 	}
 
-	text.WriteString("\nPress Ctrl-C to stop. All data is in memory and is lost on exit.\n\n")
+	text.WriteString("\nTo let analytics catch up, follow examples/backfill/README.md.\n")
+	text.WriteString("Press Ctrl-C to stop. All data is in memory and is lost on exit.\n\n")
 	return text.String()
 }
 
