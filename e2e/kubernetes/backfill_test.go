@@ -42,8 +42,14 @@ func (a *app) busyWorker(job, index string) pod {
 	wait.For(a.t, "part "+index+" has started", func() bool {
 		return slices.ContainsFunc(a.records.since(0), func(r report) bool { return r.pod == hostname })
 	})
-	pods := a.allPods()
-	return pods[slices.IndexFunc(pods, func(p pod) bool { return strings.HasPrefix(p.Metadata.Name, hostname+"-") })]
+
+	var worker pod
+	wait.For(a.t, "the kubelet has reported the containers of part "+index, func() bool {
+		pods := a.allPods()
+		worker = pods[slices.IndexFunc(pods, func(p pod) bool { return strings.HasPrefix(p.Metadata.Name, hostname+"-") })]
+		return worker.container("app").ContainerID != ""
+	})
+	return worker
 }
 
 // allPods is like pods, but includes those of a backfill, whose application is an init container.
