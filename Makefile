@@ -25,8 +25,8 @@ e2e:   ; e2e/setup all && go test -tags e2e -count 1 -p 1 -timeout 30m -v $(E2E)
 kubernetes: ; go test -tags kubernetes,long -count 1 -timeout 90m -v ./e2e/kubernetes
 kubernetes-bench: ; go test -tags kubernetes,long -short -run '^$$' -bench . -benchtime 5x -timeout 5h -v ./e2e/kubernetes
 compose: ; e2e/compose/run
-# An hour of faults, with a new seed each time. To repeat a run: make soak SOAK_SEED=N SOAK_TIME=10m
-soak:  ; e2e/setup && SOAK_SEED=$(or $(SOAK_SEED),$(shell date +%s)) SOAK_TIME=$(or $(SOAK_TIME),1h) go test -tags e2e -count 1 -timeout 0 -v ./e2e/soak
+# An hour of faults, with a new seed each time. To repeat a run: make soak TEST_SEED=N SOAK_TIME=10m
+soak:  ; e2e/setup && TEST_SEED=$(or $(TEST_SEED),$(shell date +%s)) SOAK_TIME=$(or $(SOAK_TIME),1h) go test -tags e2e -count 1 -timeout 0 -v ./e2e/soak
 long:
 	e2e/setup all
 	E2E_LONG=1 go test -tags e2e -count 1 -p 1 -timeout 3h -v $(E2E)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -45,7 +46,7 @@ func TestFailoversKeepGuarantees(t *testing.T) {
 		seeds, steps = 2000, 5000
 	}
 	t.Cleanup(func() { uuid.SetRand(nil) })
-	for seed := range uint64(seeds) {
+	for seed := range testseed.Each(t, 0, seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 5))
 			var key [32]byte

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -128,7 +129,7 @@ func TestRandomBytesDoNotAffectOtherClients(t *testing.T) {
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()))
 	bystander := dial(t, s.Addr().String())
-	seed := rand.Uint64()
+	seed := testseed.One(t, testseed.Random())
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for range 200 {
 		c := dial(t, s.Addr().String())

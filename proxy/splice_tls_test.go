@@ -2,10 +2,8 @@ package proxy
 
 import (
 	"bytes"
-	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -13,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/tlstest"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 )
@@ -26,9 +25,6 @@ func tlsOverLoopback(t *testing.T) (sender *tls.Conn, receiver *auth.TLSConn) {
 			t.Fatal(err)
 		}
 	}
-	public, key, _ := ed25519.GenerateKey(nil)
-	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, key)
-	must(err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(err)
 	defer func() { _ = listener.Close() }()
@@ -37,8 +33,7 @@ func tlsOverLoopback(t *testing.T) (sender *tls.Conn, receiver *auth.TLSConn) {
 	far, err := listener.Accept()
 	must(err)
 	t.Cleanup(func() { _, _ = near.Close(), far.Close() })
-	config := &tls.Config{InsecureSkipVerify: true,
-		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
+	config := &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{tlstest.SelfSigned(t, "").TLS()}}
 	sender, receiver = tls.Server(far, config), auth.TLSClient(near, config)
 	go func() { _ = sender.Handshake() }()
 	must(receiver.Handshake())

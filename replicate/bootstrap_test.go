@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
@@ -396,9 +397,9 @@ func TestNoSecondBootstrapWhileFirstClusterIsKnown(t *testing.T) {
 
 // Gossip spreads in random order, so each node has a partial view for a while. Fewer than 2N nodes start.
 func TestBootstrapCreatesOneClusterInAnyGossipOrder(t *testing.T) {
-	for seed := range tier.Size(30, 100, 200) {
+	for seed := range testseed.Each(t, 0, tier.Size(30, 100, 200)) {
 		withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
-			random := rand.New(rand.NewPCG(uint64(seed), 7))
+			random := rand.New(rand.NewPCG(seed, 7))
 			count := 2 + random.IntN(3)
 			total := count + random.IntN(count)
 			for _, id := range random.Perm(total) {
@@ -426,9 +427,9 @@ func TestBootstrapCreatesOneClusterInAnyGossipOrder(t *testing.T) {
 // Gossip, queries, responses and disks are randomly slow, and nodes are killed at any point and restart with their
 // data. Fewer than 2N nodes start.
 func TestBootstrapCreatesOneClusterDespiteDelaysAndRestarts(t *testing.T) {
-	for seed := range tier.Size(20, 60, 300) {
+	for seed := range testseed.Each(t, 0, tier.Size(20, 60, 300)) {
 		withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
-			w := &churnNet{bootstrapNet: n, random: rand.New(rand.NewPCG(uint64(seed), 11)), died: map[string]time.Time{}}
+			w := &churnNet{bootstrapNet: n, random: rand.New(rand.NewPCG(seed, 11)), died: map[string]time.Time{}}
 			count := 2 + w.below(3)
 			total := count + w.below(count)
 			var slow atomic.Int64

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
@@ -316,7 +316,7 @@ func TestEndedTermDoesNotAdvance(t *testing.T) {
 
 // Under random events, every in-sync replica has the index that stored returns, and every waiter is notified.
 func TestStoredIndexIsOnEveryInSyncReplica(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testseed.Each(t, 0, 300) {
 		rnd := rand.New(rand.NewPCG(seed, 5))
 		ids := []raft.ServerID{"b", "c", "d"}
 		s := newScript(t, ids...)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
@@ -295,8 +296,8 @@ func TestPlanNeverLosesQuorum(t *testing.T) {
 	if os.Getenv("ROLES_SOAK") != "" {
 		rounds *= 50
 	}
-	for seed := range rounds {
-		random := rand.New(rand.NewPCG(uint64(seed), 5))
+	for seed := range testseed.Each(t, 0, rounds) {
+		random := rand.New(rand.NewPCG(seed, 5))
 		s := newRoleSim(3 + 2*random.IntN(2))
 		failed := ""
 		s.check = func(before, after roleView, c roleChange) {
@@ -383,7 +384,7 @@ func lastMajority(s *roleSim, n *simNode) bool {
 }
 
 // clearFaults restarts or removes the dead nodes and checks the final role counts.
-func calm(t *testing.T, seed int, s *roleSim, story []string) {
+func calm(t *testing.T, seed uint64, s *roleSim, story []string) {
 	t.Helper()
 	s.run(2 * time.Minute)
 	staying, voters, standbys, crashed := 0, 0, 0, 0

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 )
 
 // newTestAssignment returns assignor input with the given partition count and subscribers for each topic.
@@ -104,7 +106,7 @@ func TestRangeIsRackAwareAndCoPartitions(t *testing.T) {
 
 // OptimizedUniformAssignmentBuilderTest: testValidityAndBalanceForLargeSampleSet, testReassignmentWhenOneMemberAdded…, …Removed….
 func TestUniformIsBalancedAndSticky(t *testing.T) {
-	for seed := range uint64(200) {
+	for seed := range testseed.Each(t, 0, 200) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		members, partitions := 1+r.IntN(12), []int{1 + r.IntN(40), 1 + r.IntN(40), 1 + r.IntN(4)}
 		a := newTestAssignment(members+1, partitions, firstMembers(members))
@@ -140,7 +142,7 @@ func TestUniformBecomesRackLocalAsMembersJoin(t *testing.T) {
 // UniformHeterogeneousAssignmentBuilderTest: no partition could move to a subscriber that has two fewer, and a balanced
 // assignment does not change.
 func TestUniformBalancesHeterogeneousSubscriptions(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testseed.Each(t, 0, 300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		members := 2 + r.IntN(10)
 		a := newTestAssignment(members, []int{1 + r.IntN(60), 1 + r.IntN(30), 1 + r.IntN(9), 1 + r.IntN(3)}, func(topic int) []int32 {

@@ -8,17 +8,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Well-behaved consumers of both protocols start, stop and are killed in one group, which is upgraded and downgraded as
 // a result. Topics grow, responses get lost, and the coordinator fails over, sometimes in the middle of an append. No
 // partition ever has two consumers, no live KIP-848 consumer is fenced, and in the end every partition is consumed.
 func TestMixedProtocolsNeverShareAPartition(t *testing.T) {
-	seeds := tier.Size[uint64](1, 8, 60)
-	for seed := range seeds {
+	seeds := tier.Size(1, 8, 60)
+	for seed := range testseed.Each(t, 0, seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { newFleet(t, seed).run() })
 	}
 }

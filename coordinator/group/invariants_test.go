@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
-
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 )
 
@@ -39,9 +39,9 @@ func FuzzInvariants(f *testing.F) {
 
 // TestInvariantsHoldForFixedSeeds runs the simulation of FuzzInvariants with fixed seeds.
 func TestInvariantsHoldForFixedSeeds(t *testing.T) {
-	seeds := tier.Size[uint64](4, 40, 300)
-	for seed := range seeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { newSimulation(t, 1000+seed).run(120) })
+	seeds := tier.Size(4, 40, 300)
+	for seed := range testseed.Each(t, 1000, seeds) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { newSimulation(t, seed).run(120) })
 	}
 }
 

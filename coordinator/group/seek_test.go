@@ -9,21 +9,21 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // An operator seeks, pauses and resumes the fleet of TestMixedProtocolsNeverShareAPartition. Its consumers keep their
 // position if they get a partition back, and commit stale positions. No stale commit is stored, every seek is followed,
 // and in the end exactly the partitions that are not paused are read.
 func TestSeeksAreFollowedDespiteFaults(t *testing.T) {
-	seeds := tier.Size[uint64](1, 5, 40)
+	seeds := tier.Size(1, 5, 40)
 	if os.Getenv("E2E_LONG") != "" {
 		seeds = 600
 	}
-	for seed := range seeds {
+	for seed := range testseed.Each(t, 0, seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			f := &seekingFleet{fleet: newFleet(t, seed), readers: map[*consumer]*positions{}, sought: map[int32]int64{}}
 			f.changed = f.dropPositions

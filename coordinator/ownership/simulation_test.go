@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -66,7 +67,7 @@ func TestSimulationWithTwoClusters(t *testing.T) {
 	})
 }
 
-func simulate(t *testing.T, seeds uint64, moreFaults func(*simulation) []func()) {
+func simulate(t *testing.T, seeds int, moreFaults func(*simulation) []func()) {
 	runSeeds(t, seeds, func(s *simulation) {
 		s.injectFaults(5*time.Minute, moreFaults(s))
 		s.settle()
@@ -74,12 +75,12 @@ func simulate(t *testing.T, seeds uint64, moreFaults func(*simulation) []func())
 	})
 }
 
-func runSeeds(t *testing.T, seeds uint64, story func(*simulation)) {
-	seeds /= tier.Size[uint64](50, 5, 1)
+func runSeeds(t *testing.T, seeds int, story func(*simulation)) {
+	seeds /= tier.Size(50, 5, 1)
 	if os.Getenv("E2E_LONG") != "" {
 		seeds = 10000
 	}
-	for seed := range seeds {
+	for seed := range testseed.Each(t, 0, seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := &simulation{t: t, Rand: rand.New(rand.NewPCG(seed, 1)), now: time.Unix(1e9, 0), end: 1 << 40}
 			s.start, s.transactional = s.now, []int{0, 100, 100, 50}[s.IntN(4)]

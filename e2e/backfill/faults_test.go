@@ -4,7 +4,6 @@ package backfill
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,6 +19,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
@@ -116,10 +116,9 @@ func parentOf(pid int) (parent int, isRunning bool) {
 }
 
 // Each round kills an application, a worker, the launcher and a broker, in a random order and at random times. Every
-// new launcher draws its client. BACKFILL_SEED selects another sequence.
+// new launcher draws its client. TEST_SEED selects another sequence.
 func TestRandomKillsLoseNoRecord(t *testing.T) {
-	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("BACKFILL_SEED"), "1"), 10, 64)
-	rig.Check(t, err)
+	seed := testseed.One(t, 1)
 	random := rand.New(rand.NewPCG(seed, 0))
 	s := securedScene(t)
 	for partition, count := range []int{6000, 1000, 1000} {

@@ -15,7 +15,7 @@
 //
 // # Environment
 //
-//	SOAK_SEED   chooses the faults, their victims and their timing (default 1); thread scheduling still varies
+//	TEST_SEED   chooses the faults, their victims and their timing (default 1); thread scheduling still varies
 //	SOAK_TIME   how long to start new rounds (default 2m)
 //	E2E_BINARY  test this sidecar binary instead of building one
 //

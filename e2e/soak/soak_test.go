@@ -10,12 +10,12 @@ import (
 	"os"
 	"os/signal"
 	"slices"
-	"strconv"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
@@ -23,13 +23,13 @@ import (
 const recoveryLimit = 30 * time.Second
 
 func TestSoak(t *testing.T) {
-	seed, seedErr := strconv.ParseUint(cmp.Or(os.Getenv("SOAK_SEED"), "1"), 10, 64)
-	length, lengthErr := time.ParseDuration(cmp.Or(os.Getenv("SOAK_TIME"), "2m"))
-	if err := errors.Join(seedErr, lengthErr); err != nil {
-		t.Fatalf("SOAK_SEED must be a number and SOAK_TIME a duration such as 1h: %v", err)
+	seed := testseed.One(t, 1)
+	length, err := time.ParseDuration(cmp.Or(os.Getenv("SOAK_TIME"), "2m"))
+	if err != nil {
+		t.Fatalf("SOAK_TIME must be a duration such as 1h: %v", err)
 	}
 	s := startSystem(t)
-	s.logf("SOAK_SEED=%d SOAK_TIME=%s", seed, length)
+	s.logf("TEST_SEED=%d SOAK_TIME=%s", seed, length)
 	s.must(wait.Until(s.caughtUp()))
 	s.must(s.cluster.WaitSettled(3))
 

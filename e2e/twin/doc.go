@@ -6,7 +6,7 @@
 //
 //	go test -tags e2e ./e2e/twin                                      the stories in twin_test.go
 //	go test -tags e2e ./e2e/twin -timeout 2h -run Seeded -seeds 100   stories drawn from the seeds 0 to 99
-//	go test -tags e2e ./e2e/twin -run Seeded/^42$ -seeds 100          one of those again
+//	TEST_SEED=42 go test -tags e2e ./e2e/twin -run Seeded             one of those again
 //	go test -tags e2e ./e2e/twin -timeout 1h -run Aged -seeds 30      stories that start from an old cluster
 //
 // # Stories

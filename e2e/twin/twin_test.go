@@ -14,6 +14,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 )
 
 var (
@@ -69,7 +70,7 @@ func TestAgedStories(t *testing.T) { playSeeds(t, drawAgedStory) }
 
 func playSeeds(t *testing.T, draw func(seed uint64) string) {
 	drawn := map[string]string{}
-	for seed := range max(*seeds, 3) {
+	for _, seed := range testseed.Range(0, int(max(*seeds, 3))) {
 		drawn[fmt.Sprint(seed)] = draw(seed)
 	}
 	binary, k := currentBinary(t), startKafka(t)

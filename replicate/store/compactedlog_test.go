@@ -17,6 +17,7 @@ import (
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 )
 
 func nopLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }
@@ -84,8 +85,7 @@ func offsets(all []Stored) []int64 {
 // Applies random entries, flushes, reopens and compactions to the log and to a model. Each record must keep its offset
 // and position, and Latest must return the newest record of each key.
 func TestCompactedLogMatchesModel(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testseed.One(t, testseed.Random())
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	r := openTest(t, t.TempDir())
 	r.opt.Fsync = false

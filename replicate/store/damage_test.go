@@ -11,14 +11,12 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
-
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
@@ -221,20 +219,6 @@ var corruptions = map[string]func(b []byte, used int, rnd *rand.Rand) []byte{
 		}
 		return b
 	},
-}
-
-// testSeeds returns a fixed seed, so that failures are reproducible. STORE_SEED overrides it.
-func testSeeds(t *testing.T) []uint64 {
-	t.Helper()
-	v := os.Getenv("STORE_SEED")
-	if v == "" {
-		return []uint64{7}
-	}
-	seed, err := strconv.ParseUint(v, 10, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return []uint64{seed}
 }
 
 var manifestPath = filepath.Join(databaseName, badgerdb.ManifestName)

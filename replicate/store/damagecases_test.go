@@ -16,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
@@ -34,7 +35,7 @@ func TestDamagedFilesNeverCauseSilentLoss(t *testing.T) {
 	// The watermark records a MANIFEST change only after a second or two.
 	clearManifestMark(t, images["killed early"])
 	clearManifestMark(t, images["closed early"])
-	for _, seed := range testSeeds(t) {
+	for seed := range testseed.Each(t, 7, 1) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		for _, moment := range slices.Sorted(maps.Keys(images)) {
 			files := listFiles(t, images[moment])

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
@@ -82,8 +82,7 @@ func TestCloseRemovesJournal(t *testing.T) {
 
 // Applies random raft operations to a log with a small journal and to a model, and occasionally opens a crash copy.
 func TestRaftLogWithJournalMatchesModel(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testseed.One(t, testseed.Random())
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	r := openWithJournal(t, 8<<10)
 	terms := []uint64{0, 1} // by index

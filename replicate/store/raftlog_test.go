@@ -14,6 +14,7 @@ import (
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 )
 
 func TestRaftLogRoundTrip(t *testing.T) {
@@ -42,8 +43,7 @@ func TestRaftLogRoundTrip(t *testing.T) {
 
 // Applies random raft operations and occasional reopens to the log and to a model.
 func TestRaftLogMatchesModel(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testseed.One(t, testseed.Random())
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	r := openTest(t, t.TempDir())
 	r.opt.Fsync = false

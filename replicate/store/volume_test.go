@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 )
 
 func TestSnapshotRestoresIdenticalState(t *testing.T) {
@@ -112,7 +113,7 @@ func TestCheckpointSplitsManySmallEntries(t *testing.T) {
 // the end they must agree on the newest record of each key and its position, and on the record at every offset that two
 // of them still hold.
 func TestReplicasAgreeDespiteIndependentCompaction(t *testing.T) {
-	seed := testSeeds(t)[0]
+	seed := testseed.One(t, 7)
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	began := time.Now()

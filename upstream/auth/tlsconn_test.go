@@ -2,10 +2,8 @@ package auth
 
 import (
 	"bytes"
-	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -13,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/tlstest"
 )
 
 // socketConn counts the reads that would be system calls. While corked is set it collects writes, as the buffer of
@@ -43,15 +43,11 @@ func sendTogether(c *TLSConn, write func()) {
 
 // withTLSPair runs f on a fake clock with both ends of a connection, for TLS 1.2 and 1.3.
 func withTLSPair(t *testing.T, f func(t *testing.T, client, server *TLSConn)) {
-	public, key, _ := ed25519.GenerateKey(nil)
-	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	cert := tlstest.SelfSigned(t, "")
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 		synctest.Test(t, func(t *testing.T) {
 			config := &tls.Config{MaxVersion: version, InsecureSkipVerify: true, DynamicRecordSizingDisabled: true,
-				Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
+				Certificates: []tls.Certificate{cert.TLS()}}
 			near, far := net.Pipe()
 			defer func() { _, _ = near.Close(), far.Close() }()
 			client, server := TLSClient(&socketConn{Conn: near}, config), TLSServer(&socketConn{Conn: far}, config)

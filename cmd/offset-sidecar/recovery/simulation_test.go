@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 )
 
@@ -62,7 +63,7 @@ func (w *world) checkOneCluster() {
 // Once the faults stop, all reachable sidecars without private offsets are in one serving cluster within a fixed time,
 // and stay there.
 func TestSimulation(t *testing.T) {
-	for seed := range uint64(tier.Size(20, 300, 2000)) {
+	for seed := range testseed.Each(t, 0, tier.Size(20, 300, 2000)) {
 		config, limit := defaults, healTime
 		if seed%5 == 0 {
 			config, limit = privateModes, healTime+privateWait
@@ -92,7 +93,7 @@ func TestSimulation(t *testing.T) {
 
 // settled runs a story on pods that have been in one cluster for a while, with several seeds.
 func settled(t *testing.T, config Config, pods int, story func(w *world)) {
-	for seed := range uint64(tier.Size(1, 5, 50)) {
+	for seed := range testseed.Each(t, 0, tier.Size(1, 5, 50)) {
 		simulate(t, seed, config, pods, func(w *world) {
 			w.runExpecting(time.Minute, 0)
 			w.checkOneCluster()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,16 +20,14 @@ import (
 
 // Commits, deletions, reads, outages, lost responses, failovers, crashes and clean restarts happen at random. In a
 // third of the runs, direct consumers use the groups while no sidecar runs or while the groups are idle, possibly in a
-// transaction that ends later. Once things are quiet, both sides must have the last acknowledged offsets. MIRROR_SEED=N
-// repeats a failed run, and MIRROR_SEEDS=N sets the number of runs.
+// transaction that ends later. Once things are quiet, both sides must have the last acknowledged offsets.
+// MIRROR_SEEDS=N sets the number of runs.
 func TestLocalAndUpstreamOffsetsConverge(t *testing.T) {
-	from, to := uint64(0), tier.Size[uint64](3, 6, 24)
-	if seed, err := strconv.ParseUint(os.Getenv("MIRROR_SEED"), 10, 64); err == nil {
-		from, to = seed, seed+1
-	} else if n, err := strconv.ParseUint(os.Getenv("MIRROR_SEEDS"), 10, 64); err == nil {
-		to = n
+	seeds := tier.Size(3, 6, 24)
+	if n, err := strconv.Atoi(os.Getenv("MIRROR_SEEDS")); err == nil {
+		seeds = n
 	}
-	for seed := from; seed < to; seed++ {
+	for seed := range testseed.Each(t, 0, seeds) {
 		var log []string
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) { w.runRandomSchedule(t, seed, &log) })

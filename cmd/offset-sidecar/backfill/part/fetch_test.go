@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -156,7 +157,7 @@ func TestRateHoldsWithBatchesThatTakeLongerThanEveryTimeout(t *testing.T) {
 
 // The log has holes, empty batches and markers. The consumer discards any suffix of what it gets, and asks again.
 func TestRandomLogIsFinishedExactlyWhenItsRecordsAreCommitted(t *testing.T) {
-	for seed := range uint64(500) {
+	for seed := range testseed.Each(t, 0, 500) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		start := random.Int64N(30)
 		stop := start + 1 + random.Int64N(30)
