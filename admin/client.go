@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 )
 
 // fetchTimeout limits a read-only request to a running sidecar.
@@ -16,8 +18,8 @@ const fetchTimeout = 10 * time.Second
 const maxResponseBytes = 64 << 20
 
 // Fetch sends a GET request to a running sidecar and returns the response body.
-func Fetch(url string) ([]byte, error) {
-	client := http.Client{Timeout: fetchTimeout, Transport: DirectTransport}
+func Fetch(host hostnet.Host, url string) ([]byte, error) {
+	client := http.Client{Timeout: fetchTimeout, Transport: DirectTransport(host)}
 	resp, err := client.Get(url)
 	if err != nil {
 		return nil, err
@@ -26,16 +28,18 @@ func Fetch(url string) ([]byte, error) {
 }
 
 // FetchJSON fetches a path from the sidecar at addr and decodes the JSON response.
-func FetchJSON(addr, path string, into any) error {
-	body, err := Fetch("http://" + addr + path)
+func FetchJSON(host hostnet.Host, addr, path string, into any) error {
+	body, err := Fetch(host, "http://"+addr+path)
 	if err != nil {
 		return err
 	}
 	return json.Unmarshal(body, into)
 }
 
-// DirectTransport is the transport for requests to a sidecar. It ignores the proxy environment variables.
-var DirectTransport = &http.Transport{Proxy: nil, DisableKeepAlives: true}
+// DirectTransport returns the transport for requests to a sidecar. It ignores the proxy environment variables.
+func DirectTransport(host hostnet.Host) *http.Transport {
+	return &http.Transport{DialContext: host.Connect, DisableKeepAlives: true}
+}
 
 // StatusError is an HTTP response other than 200.
 type StatusError struct {

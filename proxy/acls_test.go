@@ -15,11 +15,11 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/proxy/acl"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -70,7 +70,7 @@ type aclSetup struct {
 }
 
 func withACLs(t *testing.T, f func(*testing.T, *aclSetup)) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, c proxy.Config) {
 		ln, err := network.Listen("tcp", "127.0.0.1:9001")
 		if err != nil {
 			t.Fatal(err)
@@ -85,7 +85,7 @@ func withACLs(t *testing.T, f func(*testing.T, *aclSetup)) {
 		}
 		s.testProxy = start(t, c)
 		defer s.stop()
-		s.client = dialIn(t, network, c.Listen)
+		s.client = dialPatiently(t, c.Listen)
 		defer s.client.Close()
 		s.echo.answer = func(r *coordinator.Request) {
 			resp := r.Body.ResponseKind()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -23,31 +24,33 @@ func oneCommit() *kmsg.OffsetCommitRequest {
 // At the memory limit, the next commit from any client waits undecoded and is then rejected with a retriable error. A
 // commit that has timed out still counts while the coordinator has it. Rebalance requests bypass the limit.
 func TestDecodedCommitsAreBoundedAcrossClients(t *testing.T) {
-	p := &park{}
-	b := newBroker(t, 1, echoBody)
-	conf := config(b.addr())
-	conf.MaxDecoded, conf.CommitTimeout = 1, 300*time.Millisecond // one at a time
-	s := start(t, conf, func(s *testProxy) { s.echo.answer = p.keep })
-	first, second, member := dial(t, s.Addr().String()), dial(t, s.Addr().String()), dial(t, s.Addr().String())
-	first.send(1, oneCommit())
-	wait.For(t, "the first commit reaches the coordinator", func() bool { return p.len() == 1 })
-	begin := time.Now()
-	refused := second.call(oneCommit()).(*kmsg.OffsetCommitResponse)
-	if code := refused.Topics[0].Partitions[0].ErrorCode; code != kerr.CoordinatorNotAvailable.Code || time.Since(begin) < conf.CommitTimeout {
-		t.Fatalf("error %d after %v", code, time.Since(begin))
-	}
-	first.receive() // it has timed out too
-	member.send(1, heartbeat("m"))
-	wait.For(t, "a heartbeat is admitted", func() bool { return p.len() == 2 })
-	second.send(2, oneCommit())
-	for _, r := range p.take() {
+	memnet.Test(t, func(t *testing.T) {
+		p := &park{}
+		b := newBroker(t, 1, echoBody)
+		conf := config(b.addr())
+		conf.MaxDecoded, conf.CommitTimeout = 1, 300*time.Millisecond // one at a time
+		s := start(t, conf, func(s *testProxy) { s.echo.answer = p.keep })
+		first, second, member := dial(t, s.Addr().String()), dial(t, s.Addr().String()), dial(t, s.Addr().String())
+		first.send(1, oneCommit())
+		wait.For(t, "the first commit reaches the coordinator", func() bool { return p.len() == 1 })
+		begin := time.Now()
+		refused := second.call(oneCommit()).(*kmsg.OffsetCommitResponse)
+		if code := refused.Topics[0].Partitions[0].ErrorCode; code != kerr.CoordinatorNotAvailable.Code || time.Since(begin) < conf.CommitTimeout {
+			t.Fatalf("error %d after %v", code, time.Since(begin))
+		}
+		first.receive() // it has timed out too
+		member.send(1, heartbeat("m"))
+		wait.For(t, "a heartbeat is admitted", func() bool { return p.len() == 2 })
+		second.send(2, oneCommit())
+		for _, r := range p.take() {
+			r.Done(r.Body.ResponseKind(), nil)
+		}
+		wait.For(t, "another commit is admitted", func() bool { return p.len() == 1 })
+		r := p.take()[0]
 		r.Done(r.Body.ResponseKind(), nil)
-	}
-	wait.For(t, "another commit is admitted", func() bool { return p.len() == 1 })
-	r := p.take()[0]
-	r.Done(r.Body.ResponseKind(), nil)
-	second.receive()
-	member.receive()
+		second.receive()
+		member.receive()
+	})
 }
 
 // A disconnected client's commits free their memory, whether they are queued or returned by a coordinator.

@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -29,7 +29,7 @@ func restart(t *testing.T, old *testProxy, c proxy.Config) *testProxy {
 
 // Broker 2 left weeks ago, and broker 3 an hour ago. The port of broker 258 is not the one that its id suggests.
 func TestPortsSurviveARestartAfterAMonth(t *testing.T) {
-	inBubble(t, func(t *testing.T, _ *kfake.VirtualNetwork, c proxy.Config) {
+	inBubble(t, func(t *testing.T, _ *memnet.Host, c proxy.Config) {
 		broker := func(id int32) upstream.Broker { return upstream.Broker{ID: id, Host: "127.0.0.1", Port: 9000 + id} }
 		s := start(t, c, func(s *testProxy) { s.brokers.set(broker(2), broker(3), broker(258)) })
 		want := s.Addrs()
@@ -81,12 +81,12 @@ func TestRestartDuringAnOutageWithManyTopics(t *testing.T) {
 
 // A job has crashed and returned under a new member id so often that the list of departures is full.
 func TestStoppingSidecarLeavesOnlyForTheLastOfManyMembers(t *testing.T) {
-	withFakeClock(t, func(t *testing.T, n testNet) {
-		c := n.config(n.newBroker(t, 1, echoBody).addr())
+	memnet.Test(t, func(t *testing.T) {
+		c := bubbleConfig(newBroker(t, 1, echoBody).addr())
 		s := start(t, c)
 		for i := range 1100 {
 			time.Sleep(31 * time.Minute)
-			client := n.dial(t, c.Listen)
+			client := dial(t, c.Listen)
 			client.call(heartbeat(fmt.Sprint("job", i)))
 			_ = client.Close()
 			synctest.Wait()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -81,16 +82,18 @@ func TestBrokerPortLeadsToTheNewUpstream(t *testing.T) {
 }
 
 func TestTableOfEarlierVersionIsUsedIfItListsTheUpstream(t *testing.T) {
-	for upstream, want := range map[string]int{"127.0.0.1:1": 1, "127.0.0.1:2": 0} {
-		b, store := newOnlyBroker(t), &memory{}
-		const table = `{"current":[0,1],"brokers":[{"id":0,"upstream":%q},{"id":1,"upstream":"127.0.0.1:1"}]}`
-		if err := store.Put("proxy/brokers", fmt.Appendf(nil, table, b.addr())); err != nil {
-			t.Fatal(err)
+	memnet.Test(t, func(t *testing.T) {
+		for upstream, want := range map[string]int{"127.0.0.1:1": 1, "127.0.0.1:2": 0} {
+			b, store := newOnlyBroker(t), &memory{}
+			const table = `{"current":[0,1],"brokers":[{"id":0,"upstream":%q},{"id":1,"upstream":"127.0.0.1:1"}]}`
+			if err := store.Put("proxy/brokers", fmt.Appendf(nil, table, b.addr())); err != nil {
+				t.Fatal(err)
+			}
+			s := start(t, config(upstream), func(s *testProxy) { s.store = store })
+			produceThrough(t, s.Addrs()[0])
+			if got := produceCount(b); got != want {
+				t.Errorf("with --upstream %s, the saved broker got %d Produce requests, want %d", upstream, got, want)
+			}
 		}
-		s := start(t, config(upstream), func(s *testProxy) { s.store = store })
-		produceThrough(t, s.Addrs()[0])
-		if got := produceCount(b); got != want {
-			t.Errorf("with --upstream %s, the saved broker got %d Produce requests, want %d", upstream, got, want)
-		}
-	}
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -27,7 +28,7 @@ func findGroupCoordinator(c *client) *kmsg.FindCoordinatorResponse {
 // occupyNextPort binds the port after the bootstrap listener's, as a sidecar of another cluster might.
 func occupyNextPort(t *testing.T, listen string) net.Listener {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:"+itoa(portOf(listen)+1))
+	ln, err := memnet.Net(t).Listen("tcp", "127.0.0.1:"+itoa(portOf(listen)+1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,18 +59,20 @@ func TestPortOfAnotherProcessIsNotAdvertised(t *testing.T) {
 // A port that clients may remember from the previous run is retried until it is free.
 func TestRememberedPortInUseIsReportedAndRetried(t *testing.T) {
 	t.Parallel()
-	c := config("127.0.0.1:1")
-	c.Listen = "127.0.0.1:" + freePorts(t)
-	store := &memory{}
-	known := func(s *testProxy) { s.store = store; s.brokers.set(upstream.Broker{ID: 0, Host: "127.0.0.1", Port: 1}) }
-	start(t, c, known).stop()
-	other := occupyNextPort(t, c.Listen)
-	s := start(t, c, known)
-	if len(s.Addrs()) != 0 || !strings.Contains(s.logs.String(), "--listen") {
-		t.Fatalf("%v, %s", s.Addrs(), s.logs)
-	}
-	_ = other.Close()
-	wait.For(t, "the port is taken", func() bool { return portOf(s.Addrs()[0]) == portOf(c.Listen)+1 })
+	memnet.Test(t, func(t *testing.T) {
+		c := config("127.0.0.1:1")
+		c.Listen = "127.0.0.1:" + freePorts(t)
+		store := &memory{}
+		known := func(s *testProxy) { s.store = store; s.brokers.set(upstream.Broker{ID: 0, Host: "127.0.0.1", Port: 1}) }
+		start(t, c, known).stop()
+		other := occupyNextPort(t, c.Listen)
+		s := start(t, c, known)
+		if len(s.Addrs()) != 0 || !strings.Contains(s.logs.String(), "--listen") {
+			t.Fatalf("%v, %s", s.Addrs(), s.logs)
+		}
+		_ = other.Close()
+		wait.For(t, "the port is taken", func() bool { return portOf(s.Addrs()[0]) == portOf(c.Listen)+1 })
+	})
 }
 
 // If the broker must be advertised before its remembered port is free, it moves to another port.
@@ -96,7 +99,7 @@ func TestRememberedPortInUseIsNotAdvertised(t *testing.T) {
 
 // A broker that is down after a restart keeps its listener for a day, however long ago it was last seen.
 func TestBrokerThatIsDownAfterARestartKeepsItsListener(t *testing.T) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, c proxy.Config) {
 		broker := func(id int32) upstream.Broker { return upstream.Broker{ID: id, Host: "127.0.0.1", Port: 9000 + id} }
 		store := &memory{}
 		first := start(t, c, func(s *testProxy) { s.store = store; s.brokers.set(broker(1), broker(2)) })
@@ -202,7 +205,7 @@ func TestHangingStoreDoesNotBlockClients(t *testing.T) {
 }
 
 func TestVersionsAreForgottenWithTheirBroker(t *testing.T) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, c proxy.Config) {
 		cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9002), kfake.ListenFn(network.Listen))
 		if err != nil {
 			t.Fatal(err)
@@ -210,7 +213,7 @@ func TestVersionsAreForgottenWithTheirBroker(t *testing.T) {
 		defer cluster.Close()
 		broker := func(id int32) upstream.Broker { return upstream.Broker{ID: id, Host: "127.0.0.1", Port: 9000 + id} }
 		s := start(t, c, func(s *testProxy) { s.brokers.set(broker(1), broker(2)) })
-		dialIn(t, network, s.Addrs()[2]).call(versioned(kmsg.NewPtrApiVersionsRequest(), 2))
+		dialPatiently(t, s.Addrs()[2]).call(versioned(kmsg.NewPtrApiVersionsRequest(), 2))
 		synctest.Wait()
 		if raw, _ := s.store.Get("proxy/apiversions/2"); len(raw) == 0 {
 			t.Fatal("the broker's versions were not stored")

@@ -3,11 +3,10 @@ package proxy_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -15,10 +14,10 @@ import (
 )
 
 // A real client produces to and consumes from three fake brokers through the proxy, and sees only the proxy's
-// addresses. The network consists of pipes; splice and half-close are tested on sockets elsewhere.
+// addresses. Splice is tested on sockets elsewhere.
 func TestFranzGoUnderSynctest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		network := &kfake.VirtualNetwork{}
+	memnet.Test(t, func(t *testing.T) {
+		network := memnet.Local(t)
 		cluster, err := kfake.NewCluster(kfake.NumBrokers(3), kfake.SeedTopics(6, "t"), kfake.Ports(9001, 9002, 9003), kfake.ListenFn(network.Listen))
 		if err != nil {
 			t.Fatal(err)
@@ -26,7 +25,6 @@ func TestFranzGoUnderSynctest(t *testing.T) {
 		defer cluster.Close()
 		c := config("127.0.0.1:9001")
 		c.Listen = "127.0.0.1:19092"
-		c.Listener, c.Dial = network.Listen, network.DialContext
 		s := start(t, c)
 		dialed := func(ctx context.Context, kind, addr string) (conn netConn, err error) {
 			if addr == "127.0.0.1:9001" || addr == "127.0.0.1:9002" || addr == "127.0.0.1:9003" {
@@ -72,11 +70,9 @@ func TestFranzGoUnderSynctest(t *testing.T) {
 
 // A broker's port is freed a day after it left the cluster, but not if the broker is only down.
 func TestPortOfExpiredBrokerIsFreed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		network := &kfake.VirtualNetwork{}
+	memnet.Test(t, func(t *testing.T) {
 		c := config("127.0.0.1:9001")
 		c.Listen = "127.0.0.1:19092"
-		c.Listener, c.Dial = network.Listen, network.DialContext
 		broker := func(id int32) upstream.Broker { return upstream.Broker{ID: id, Host: "127.0.0.1", Port: 9000 + id} }
 		s := start(t, c, func(s *testProxy) { s.brokers.set(broker(1), broker(2), broker(258)) })
 		if got := s.Addrs(); got[258] != "127.0.0.1:19096" {
@@ -99,63 +95,29 @@ func TestPortOfExpiredBrokerIsFreed(t *testing.T) {
 	})
 }
 
-// inBubble runs f in a synctest bubble, with a virtual network and a matching configuration.
-func inBubble(t *testing.T, f func(*testing.T, *kfake.VirtualNetwork, proxy.Config)) {
-	synctest.Test(t, func(t *testing.T) {
-		network := &kfake.VirtualNetwork{}
-		c := config("127.0.0.1:9001")
-		c.Listen = "127.0.0.1:19092"
-		c.Listener, c.Dial = network.Listen, network.DialContext
-		c.UpstreamTimeout = 30 * time.Second
-		f(t, network, c)
+// inBubble runs f on a fake network and clock, with a matching configuration.
+func inBubble(t *testing.T, f func(*testing.T, *memnet.Host, proxy.Config)) {
+	memnet.Test(t, func(t *testing.T) {
+		host := memnet.Local(t)
+		c := bubbleConfig("127.0.0.1:9001")
+		c.Listener, c.Dial = host.Listen, host.DialContext
+		f(t, host, c)
 	})
 }
 
-func dialIn(t testing.TB, network *kfake.VirtualNetwork, addr string) *client {
+// bubbleConfig is config with the default port and upstream timeout.
+func bubbleConfig(upstreams ...string) proxy.Config {
+	c := config(upstreams...)
+	c.Listen = "127.0.0.1:19092"
+	c.UpstreamTimeout = 30 * time.Second
+	return c
+}
+
+// dialPatiently is dial for a client without a timeout, which a fake clock would soon reach.
+func dialPatiently(t testing.TB, addr string) *client {
 	t.Helper()
-	c, err := network.DialContext(t.Context(), "tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return &client{Conn: c, t: t}
-}
-
-// testNet creates brokers, proxy configurations and clients on one kind of network.
-type testNet struct {
-	newBroker func(t testing.TB, id int32, handle func(request) []byte) *fakeBroker
-	config    func(upstreams ...string) proxy.Config
-	dial      func(t testing.TB, addr string) *client
-}
-
-// sockets is the loopback network.
-var sockets = testNet{newBroker, config, dial}
-
-// withFakeClock runs a test in a synctest bubble, on a virtual network.
-func withFakeClock(t *testing.T, test func(*testing.T, testNet)) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
-		t.Cleanup(func() { time.Sleep(time.Second) }) // a hung broker polls for its end
-		test(t, testNet{
-			newBroker: func(t testing.TB, id int32, handle func(request) []byte) *fakeBroker {
-				ln, err := network.Listen("tcp", fmt.Sprint("127.0.0.1:", 9000+id))
-				if err != nil {
-					t.Fatal(err)
-				}
-				b := &fakeBroker{id: id, conns: map[net.Conn]struct{}{}}
-				b.handle.Store(&handle)
-				b.accept(ln)
-				t.Cleanup(b.kill)
-				return b
-			},
-			config: func(upstreams ...string) proxy.Config {
-				c.Upstream = upstreams
-				return c
-			},
-			dial: func(t testing.TB, addr string) *client {
-				cl := dialIn(t, network, addr)
-				cl.timeout = clientTimeout
-				return cl
-			},
-		})
-	})
+	c := dial(t, addr)
+	c.timeout = 0
+	_ = c.SetDeadline(time.Time{})
+	return c
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -20,16 +21,18 @@ func kafka28Versions(r request) []byte {
 
 // librdkafka treats a topic that is missing from the response as deleted.
 func TestTopicIDIsNotOmittedIfItsLookupFailed(t *testing.T) {
-	b := newBroker(t, 1, nil)
-	b.handle.Store(new(metadataOf(b)))
-	b.versions.Store(new(kafka28Versions))
-	c := dial(t, start(t, config(b.addr()), func(s *testProxy) {
-		s.brokers.set(b.broker())
-		s.brokers.refreshErr = os.ErrDeadlineExceeded
-	}).Addr().String())
-	c.call(metadata())
-	c.send(1, &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{TopicID: [16]byte{1}}}})
-	c.closed()
+	memnet.Test(t, func(t *testing.T) {
+		b := newBroker(t, 1, nil)
+		b.handle.Store(new(metadataOf(b)))
+		b.versions.Store(new(kafka28Versions))
+		c := dial(t, start(t, config(b.addr()), func(s *testProxy) {
+			s.brokers.set(b.broker())
+			s.brokers.refreshErr = os.ErrDeadlineExceeded
+		}).Addr().String())
+		c.call(metadata())
+		c.send(1, &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{TopicID: [16]byte{1}}}})
+		c.closed()
+	})
 }
 
 func TestMetadataByIDIsDowngradedForOldBrokers(t *testing.T) {

@@ -1,8 +1,6 @@
 package proxy_test
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"io"
@@ -11,38 +9,29 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/tlstest"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
-	"github.com/twmb/franz-go/pkg/kfake"
 )
 
 // withListenerTLS makes c serve a self-signed certificate, and returns a client's configuration that trusts it.
 func withListenerTLS(t *testing.T, c *proxy.Config, validity time.Duration) *tls.Config {
 	t.Helper()
-	public, private, _ := ed25519.GenerateKey(nil)
-	template := &x509.Certificate{DNSNames: []string{"sidecar"}, NotAfter: time.Now().Add(validity)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.Listener = proxy.ListenTLS(c.Listener, func() *tls.Certificate {
-		return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private, Leaf: leaf}
-	})
+	cert := tlstest.SelfSigned(t, "", tlstest.Hosts("sidecar"), tlstest.Valid(-2*time.Hour, validity))
+	served := cert.TLS()
+	c.Listener = proxy.ListenTLS(c.Listener, func() *tls.Certificate { return &served })
 	trusting := &tls.Config{ServerName: "sidecar", RootCAs: x509.NewCertPool()}
-	trusting.RootCAs.AddCert(leaf)
+	trusting.RootCAs.AddCert(cert.Certificate)
 	return trusting
 }
 
 func TestStalledTLSHandshakeDelaysNoOtherClient(t *testing.T) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, c proxy.Config) {
 		trusting := withListenerTLS(t, &c, time.Hour)
 		s, began := start(t, c), time.Now()
-		stalled := dialIn(t, network, c.Listen)
+		stalled := dialPatiently(t, c.Listen)
 		stalled.sendBytes([]byte{0x16, 3, 1})
-		good := dialIn(t, network, c.Listen)
+		good := dialPatiently(t, c.Listen)
 		good.Conn = tls.Client(good.Conn, trusting)
 		if good.call(heartbeat("m")); time.Since(began) != 0 {
 			t.Errorf("the other client waited %v", time.Since(began))

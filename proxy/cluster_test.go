@@ -13,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -232,7 +233,7 @@ func (b *fakePeers) Dial(ctx context.Context, node string) (net.Conn, error) {
 		if s.id != node {
 			continue
 		}
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", s.ln.Addr().String())
+		conn, err := memnet.Net(b.cluster.t).Connect(ctx, "tcp", s.ln.Addr().String())
 		if err != nil {
 			return nil, err
 		}
@@ -336,7 +337,7 @@ func startCluster(t testing.TB, n int, change ...func(*proxy.Config)) *cluster {
 		s := &sidecar{id: string(rune('a' + i)), log: c.replica()}
 		s.peers = &fakePeers{cluster: c, own: s.id, changed: make(chan struct{}), gate: &gate{}}
 		c.all = append(c.all, s)
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		ln, err := memnet.Net(t).Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -53,7 +54,7 @@ func quickly(t *testing.T, what string, f func()) {
 func namesLeader(m *kmsg.MetadataResponse) bool { return m.ControllerID == 2 }
 
 // twoBrokers starts a proxy in front of two brokers. The second reports itself as the controller in Metadata.
-func twoBrokers(t *testing.T, n testNet) (a, b *fakeBroker, s *testProxy) {
+func twoBrokers(t *testing.T, config func(...string) proxy.Config) (a, b *fakeBroker, s *testProxy) {
 	var all []*fakeBroker
 	handle := decodingHandler(func(req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind()
@@ -67,23 +68,23 @@ func twoBrokers(t *testing.T, n testNet) (a, b *fakeBroker, s *testProxy) {
 		}
 		return resp
 	})
-	a, b = n.newBroker(t, 1, handle), n.newBroker(t, 2, handle)
+	a, b = newBroker(t, 1, handle), newBroker(t, 2, handle)
 	all = []*fakeBroker{a, b}
-	s = start(t, n.config(a.addr(), b.addr()), func(s *testProxy) { s.brokers.set(a.broker(), b.broker()) })
+	s = start(t, config(a.addr(), b.addr()), func(s *testProxy) { s.brokers.set(a.broker(), b.broker()) })
 	for _, addr := range s.Addrs() { // so that each was reached once
-		n.dial(t, addr).call(metadata())
+		dial(t, addr).call(metadata())
 	}
 	return a, b, s
 }
 
 // A killed broker's listener serves all group requests, and gets Metadata from another broker.
 func TestKilledBroker(t *testing.T) {
-	withFakeClock(t, func(t *testing.T, n testNet) {
-		a, _, s := twoBrokers(t, n)
+	memnet.Test(t, func(t *testing.T) {
+		a, _, s := twoBrokers(t, bubbleConfig)
 		a.kill()
-		quickly(t, "group requests", func() { sendGroupRequests(t, n.dial(t, s.Addrs()[1])) })
+		quickly(t, "group requests", func() { sendGroupRequests(t, dial(t, s.Addrs()[1])) })
 		quickly(t, "Metadata", func() {
-			m := n.dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse)
+			m := dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse)
 			if !namesLeader(m) || len(m.Brokers) != 2 || m.Brokers[0].Host != "127.0.0.1" {
 				t.Fatalf("%+v", m)
 			}
@@ -98,50 +99,51 @@ func TestKilledBroker(t *testing.T) {
 
 // The same holds for a broker that accepts connections but never responds (SIGSTOP). Only the first request is delayed.
 func TestStoppedBroker(t *testing.T) {
-	withFakeClock(t, func(t *testing.T, n testNet) {
-		a, _, s := twoBrokers(t, n)
-		open := n.dial(t, s.Addrs()[1])
+	memnet.Test(t, func(t *testing.T) {
+		a, _, s := twoBrokers(t, bubbleConfig)
+		open := dial(t, s.Addrs()[1])
 		open.call(metadata())
 		a.deaf.Store(true)
-		quickly(t, "group requests", func() { sendGroupRequests(t, n.dial(t, s.Addrs()[1])) })
+		quickly(t, "group requests", func() { sendGroupRequests(t, dial(t, s.Addrs()[1])) })
 		quickly(t, "Metadata on an open connection", func() { open.call(metadata()) })
-		quickly(t, "Metadata on a new connection", func() { n.dial(t, s.Addrs()[1]).call(metadata()) })
+		quickly(t, "Metadata on a new connection", func() { dial(t, s.Addrs()[1]).call(metadata()) })
 	})
 }
 
-// This needs sockets, whose buffers hold the late response.
 func TestStoppedBrokerIsUsedAgainWhenItResumes(t *testing.T) {
 	t.Parallel()
-	a, _, s := twoBrokers(t, sockets)
-	open := dial(t, s.Addrs()[1])
-	open.call(metadata())
-	a.deaf.Store(true)
-	open.call(metadata())
-	dial(t, s.Addrs()[1]).call(metadata())
-	before := a.dials.Load()
-	a.deaf.Store(false)
-	wait.For(t, "the broker receives requests again", func() bool {
-		seen := len(a.requests())
-		dial(t, s.Addrs()[1]).call(metadata())
-		return a.dials.Load() > before && len(a.requests()) > seen
-	})
-	// The late response is not matched to another request.
-	for range 3 {
+	memnet.Test(t, func(t *testing.T) {
+		a, _, s := twoBrokers(t, config)
+		open := dial(t, s.Addrs()[1])
 		open.call(metadata())
-	}
+		a.deaf.Store(true)
+		open.call(metadata())
+		dial(t, s.Addrs()[1]).call(metadata())
+		before := a.dials.Load()
+		a.deaf.Store(false)
+		wait.For(t, "the broker receives requests again", func() bool {
+			seen := len(a.requests())
+			dial(t, s.Addrs()[1]).call(metadata())
+			return a.dials.Load() > before && len(a.requests()) > seen
+		})
+		// The late response is not matched to another request.
+		for range 3 {
+			open.call(metadata())
+		}
+	})
 }
 
 // After a restart with all brokers down, the same listeners serve all group requests, and Metadata lists the same
 // brokers.
 func TestRestartWhileUpstreamIsDown(t *testing.T) {
 	for _, stopped := range []bool{false, true} {
-		withFakeClock(t, func(t *testing.T, n testNet) {
-			a, b := n.newBroker(t, 1, echoBody), n.newBroker(t, 2, echoBody)
+		memnet.Test(t, func(t *testing.T) {
+			a, b := newBroker(t, 1, echoBody), newBroker(t, 2, echoBody)
 			store := &memory{}
-			c := n.config(a.addr(), b.addr())
+			c := bubbleConfig(a.addr(), b.addr())
 			first := start(t, c, func(s *testProxy) { s.store = store; s.brokers.set(a.broker(), b.broker()) })
 			for _, addr := range first.Addrs() {
-				cl := n.dial(t, addr)
+				cl := dial(t, addr)
 				cl.sendBytes(frame(2, 0, 1, nil))
 				cl.receive() // the broker's versions are known, and saved, before any request
 			}
@@ -158,9 +160,9 @@ func TestRestartWhileUpstreamIsDown(t *testing.T) {
 				if second.Addrs()[id] != addr {
 					t.Fatalf("broker %d was at %s and is at %s", id, addr, second.Addrs()[id])
 				}
-				quickly(t, "group requests", func() { sendGroupRequests(t, n.dial(t, addr)) })
+				quickly(t, "group requests", func() { sendGroupRequests(t, dial(t, addr)) })
 			}
-			if m := n.dial(t, addrs[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 2 {
+			if m := dial(t, addrs[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 2 {
 				t.Fatalf("%+v", m)
 			}
 			second.stop()
@@ -171,7 +173,7 @@ func TestRestartWhileUpstreamIsDown(t *testing.T) {
 // A group leader assigns the partitions listed in Metadata, so a rebalance during an outage must not make members lose
 // theirs.
 func TestTopicsThatClientsUseKeepTheirPartitionsWhileUpstreamIsDown(t *testing.T) {
-	a, b, s := twoBrokers(t, sockets)
+	a, b, s := twoBrokers(t, config)
 	req := metadata()
 	topic := kmsg.NewMetadataRequestTopic()
 	topic.Topic = kmsg.StringPtr("orders")
@@ -200,10 +202,10 @@ func freePorts(t testing.TB) string {
 
 // Earlier requests still get their responses.
 func TestPinnedRequestToDeadBrokerClosesAfterDelay(t *testing.T) {
-	withFakeClock(t, func(t *testing.T, n testNet) {
-		a, _, s := twoBrokers(t, n)
+	memnet.Test(t, func(t *testing.T) {
+		a, _, s := twoBrokers(t, bubbleConfig)
 		a.kill()
-		c := n.dial(t, s.Addrs()[1])
+		c := dial(t, s.Addrs()[1])
 		begin := time.Now()
 		c.send(1, heartbeat("m"))
 		c.sendBytes(frame(2, 0, 2, nil))
@@ -278,6 +280,7 @@ func TestRejectedProduceWithoutAcksClosesTheClient(t *testing.T) {
 // If the broker has responded since the acks=0 request, or closes much later, the close is an idle timeout
 // (connections.max.idle.ms) and the client stays connected.
 func TestIdleCloseAfterProduceWithoutAcksKeepsTheClient(t *testing.T) {
+	t.Parallel()
 	handle := func(r request) []byte {
 		if r.APIKey == 0 {
 			return nil
@@ -370,20 +373,20 @@ func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 
 // The connection closes if the upstream makes no progress for --upstream-timeout beyond the request's own wait.
 func TestStalledUpstreamClosesTheConnection(t *testing.T) {
-	withFakeClock(t, func(t *testing.T, n testNet) {
-		b := n.newBroker(t, 1, func(request) []byte { return nil })
-		c := n.config(b.addr())
+	memnet.Test(t, func(t *testing.T) {
+		b := newBroker(t, 1, func(request) []byte { return nil })
+		c := bubbleConfig(b.addr())
 		c.UpstreamTimeout = 300 * time.Millisecond
 		s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
 		begin := time.Now()
-		plain := n.dial(t, s.Addrs()[1])
+		plain := dial(t, s.Addrs()[1])
 		plain.sendBytes(frame(2, 0, 1, nil))
 		plain.closed()
 		if d := time.Since(begin); d > 2*time.Second {
 			t.Fatalf("closed after %v", d)
 		}
 		begin = time.Now()
-		fetch := n.dial(t, s.Addrs()[1])
+		fetch := dial(t, s.Addrs()[1])
 		fetch.sendBytes(frame(1, 4, 1, append([]byte{255, 255, 255, 255, 0, 0, 3, 232}, make([]byte, 20)...))) // waits 1 s
 		fetch.closed()
 		if d := time.Since(begin); d < time.Second {
@@ -410,16 +413,18 @@ func TestPausedClientIsNotDisconnected(t *testing.T) {
 
 // Instead, another broker is asked or the connection is closed.
 func TestMetadataWithoutBrokersIsNotRelayed(t *testing.T) {
-	a := newBroker(t, 1, decodingHandler(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
-	b := newBroker(t, 2, metadataOf(a))
-	s := start(t, config(a.addr(), b.addr()), func(s *testProxy) { s.brokers.set(a.broker(), b.broker()) })
-	if m := dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 1 {
-		t.Fatalf("%+v", m)
-	}
-	singleBroker := start(t, config(a.addr()))
-	c := dial(t, singleBroker.Addr().String())
-	c.send(1, metadata())
-	c.closed()
+	memnet.Test(t, func(t *testing.T) {
+		a := newBroker(t, 1, decodingHandler(func(req kmsg.Request) kmsg.Response { return req.ResponseKind() }))
+		b := newBroker(t, 2, metadataOf(a))
+		s := start(t, config(a.addr(), b.addr()), func(s *testProxy) { s.brokers.set(a.broker(), b.broker()) })
+		if m := dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 1 {
+			t.Fatalf("%+v", m)
+		}
+		singleBroker := start(t, config(a.addr()))
+		c := dial(t, singleBroker.Addr().String())
+		c.send(1, metadata())
+		c.closed()
+	})
 }
 
 // The listener exists before the response is written, and no upstream address reaches the client.
@@ -565,13 +570,13 @@ func TestNonLoopbackListenRequiresAdvertisedHost(t *testing.T) {
 // The delay before a disconnect grows with each failed dial of the broker. Responses from other brokers do not reset
 // it.
 func TestFailureDelayGrows(t *testing.T) {
-	withFakeClock(t, func(t *testing.T, n testNet) {
-		a, _, s := twoBrokers(t, n)
+	memnet.Test(t, func(t *testing.T) {
+		a, _, s := twoBrokers(t, bubbleConfig)
 		a.kill()
 		var took time.Duration
 		for range 3 {
-			n.dial(t, s.Addrs()[1]).call(metadata())
-			c := n.dial(t, s.Addrs()[1])
+			dial(t, s.Addrs()[1]).call(metadata())
+			c := dial(t, s.Addrs()[1])
 			begin := time.Now()
 			c.sendBytes(frame(2, 0, 1, nil))
 			c.closed()
@@ -590,42 +595,46 @@ func saslHandshake(correlation int32) []byte {
 // The failure delay also applies to clients that log in themselves.
 func TestClientsWithSASLDoNotStormWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
-	s := start(t, config("127.0.0.1:1"))
-	c := dial(t, s.Addr().String())
-	c.call(versioned(kmsg.NewPtrApiVersionsRequest(), 2))
-	begin := time.Now()
-	c.sendBytes(saslHandshake(1))
-	c.closed()
-	if d := time.Since(begin); d < 200*time.Millisecond {
-		t.Fatalf("closed after %v", d)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		s := start(t, config("127.0.0.1:1"))
+		c := dial(t, s.Addr().String())
+		c.call(versioned(kmsg.NewPtrApiVersionsRequest(), 2))
+		begin := time.Now()
+		c.sendBytes(saslHandshake(1))
+		c.closed()
+		if d := time.Since(begin); d < 200*time.Millisecond {
+			t.Fatalf("closed after %v", d)
+		}
+	})
 }
 
 // Requests from a client with its own login cannot go to another broker. Its broker gets the full timeout, after which
 // the client is disconnected.
 func TestSASLClientsUseOnlyTheirOwnBroker(t *testing.T) {
 	t.Parallel()
-	var all atomic.Pointer[[]*fakeBroker]
-	other := newBroker(t, 2, func(r request) []byte { return metadataOf(*all.Load()...)(r) })
-	b := newBroker(t, 1, func(r request) []byte {
-		if r.APIKey != 3 {
-			return checkLogin(r)
+	memnet.Test(t, func(t *testing.T) {
+		var all atomic.Pointer[[]*fakeBroker]
+		other := newBroker(t, 2, func(r request) []byte { return metadataOf(*all.Load()...)(r) })
+		b := newBroker(t, 1, func(r request) []byte {
+			if r.APIKey != 3 {
+				return checkLogin(r)
+			}
+			time.Sleep(retryTimeout + 200*time.Millisecond)
+			return metadataOf(*all.Load()...)(r)
+		})
+		all.Store(&[]*fakeBroker{b, other})
+		s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker(), other.broker()) })
+		c := dial(t, s.Addrs()[1])
+		c.sendBytes(saslHandshake(1))
+		c.receive()
+		if m := c.call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 2 || len(other.requests()) != 0 {
+			t.Fatalf("%d brokers, %d requests elsewhere", len(m.Brokers), len(other.requests()))
 		}
-		time.Sleep(retryTimeout + 200*time.Millisecond)
-		return metadataOf(*all.Load()...)(r)
+		all.Store(new([]*fakeBroker))
+		c.send(2, metadata())
+		c.closed()
+		if strings.Contains(s.logs.String(), "panic") {
+			t.Fatal(s.logs)
+		}
 	})
-	all.Store(&[]*fakeBroker{b, other})
-	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker(), other.broker()) })
-	c := dial(t, s.Addrs()[1])
-	c.sendBytes(saslHandshake(1))
-	c.receive()
-	if m := c.call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 2 || len(other.requests()) != 0 {
-		t.Fatalf("%d brokers, %d requests elsewhere", len(m.Brokers), len(other.requests()))
-	}
-	all.Store(new([]*fakeBroker))
-	c.send(2, metadata())
-	c.closed()
-	if strings.Contains(s.logs.String(), "panic") {
-		t.Fatal(s.logs)
-	}
 }

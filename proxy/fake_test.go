@@ -1,6 +1,7 @@
 package proxy_test
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -58,7 +60,7 @@ func newBroker(t testing.TB, id int32, handle func(request) []byte) *fakeBroker 
 
 func (b *fakeBroker) listen(t testing.TB, addr string) {
 	t.Helper()
-	ln, err := net.Listen("tcp", addr)
+	ln, err := memnet.Net(t).Listen("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,10 +86,7 @@ func (b *fakeBroker) accept(ln net.Listener) {
 func (b *fakeBroker) addr() string { return b.ln.Addr().String() }
 
 func (b *fakeBroker) broker() upstream.Broker {
-	a, ok := b.ln.Addr().(*net.TCPAddr)
-	if !ok { // on a virtual network
-		a = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: portOf(b.addr())}
-	}
+	a := b.ln.Addr().(*net.TCPAddr)
 	return upstream.Broker{ID: b.id, Host: a.IP.String(), Port: int32(a.Port)}
 }
 
@@ -228,7 +227,7 @@ type client struct {
 
 func dial(t testing.TB, addr string) *client {
 	t.Helper()
-	c, err := net.Dial("tcp", addr)
+	c, err := memnet.Net(t).Connect(context.Background(), "tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,13 +13,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -504,10 +504,10 @@ func (w *silentPeer) Dial(context.Context, string) (net.Conn, error) {
 // over, the join is answered after the rebalance timeout.
 func TestJoinAtASilentPeerIsAnsweredInTime(t *testing.T) {
 	for _, alive := range []bool{true, false} {
-		inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
+		inBubble(t, func(t *testing.T, network *memnet.Host, c proxy.Config) {
 			w := &silentPeer{alive: alive}
 			s := start(t, c, func(s *testProxy) { s.peers, s.echo = w, newEcho(false) })
-			cl := dialIn(t, network, c.Listen)
+			cl := dialPatiently(t, c.Listen)
 			begin := time.Now()
 			cl.send(1, joinOf(""))
 			if alive {
@@ -525,39 +525,33 @@ func TestJoinAtASilentPeerIsAnsweredInTime(t *testing.T) {
 
 // A commit that has timed out is not executed later.
 func TestForwardedCommitIsAnsweredByItsDeadline(t *testing.T) {
-	c := startCluster(t, 2, func(c *proxy.Config) { c.CommitTimeout = 300 * time.Millisecond })
-	a, b := c.all[0], c.all[1]
-	c.lead(b)
-	b.peers.gate.shut()
-	cl := a.client()
-	begin := time.Now()
-	cl.send(1, commitOf(0, 1))
-	cl.committedAs(1, kerr.CoordinatorNotAvailable.Code)
-	if took := time.Since(begin); took < 300*time.Millisecond {
-		t.Fatalf("after %v", took)
-	}
-	a.peers.cut()
-	b.peers.gate.thaw()
-	wait.For(t, "commits are answered in time again", func() bool {
-		return cl.call(commitOf(0, 2)).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode == 0
+	memnet.Test(t, func(t *testing.T) {
+		c := startCluster(t, 2, func(c *proxy.Config) { c.CommitTimeout = 300 * time.Millisecond })
+		a, b := c.all[0], c.all[1]
+		c.lead(b)
+		b.peers.gate.shut()
+		cl := a.client()
+		begin := time.Now()
+		cl.send(1, commitOf(0, 1))
+		cl.committedAs(1, kerr.CoordinatorNotAvailable.Code)
+		if took := time.Since(begin); took < 300*time.Millisecond {
+			t.Fatalf("after %v", took)
+		}
+		a.peers.cut()
+		b.peers.gate.thaw()
+		wait.For(t, "commits are answered in time again", func() bool {
+			return cl.call(commitOf(0, 2)).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode == 0
+		})
+		if got := c.committed(0); got[len(got)-1] != 2 {
+			t.Fatal(got)
+		}
 	})
-	if got := c.committed(0); got[len(got)-1] != 2 {
-		t.Fatal(got)
-	}
 }
 
 // Clients pipeline commits through every sidecar while the active one changes, freezes or loses its connections.
-// Responses arrive in order, and the log has each commit once, in order. Set FORWARD_SEED to repeat a failure.
+// Responses arrive in order, and the log has each commit once, in order.
 func TestEachCommitIsExecutedOnceAndInOrder(t *testing.T) {
-	seeds := []uint64{rand.Uint64(), rand.Uint64()}
-	if s := os.Getenv("FORWARD_SEED"); s != "" {
-		seed, err := strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		seeds = []uint64{seed}
-	}
-	for _, seed := range seeds {
+	for seed := range testseed.Each(t, testseed.Random(), 2) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) { runRandomFailovers(t, seed) })
 	}
 }
@@ -646,20 +640,22 @@ func commitAll(all *sync.WaitGroup, cl *client, partition int32, n int32) {
 // Time that a commit spends waiting for an active sidecar counts against it, whether or not it is then forwarded.
 func TestCoordinatorLearnsACommitsDeadline(t *testing.T) {
 	t.Parallel()
-	const timeout, delay = 20 * time.Second, 300 * time.Millisecond
-	for leader := range 2 {
-		c := startCluster(t, 2)
-		cl, sentAt := c.all[0].client(), time.Now()
-		cl.send(1, commitOf(3, 41))
-		c.all[0].untilWaiting(1)
-		time.Sleep(delay)
-		c.lead(c.all[leader])
-		cl.committedAs(1, 0)
-		deadline := *c.all[leader].lastDeadline.Load()
-		if deadline.Before(sentAt.Add(timeout-time.Millisecond)) || deadline.After(time.Now().Add(timeout-delay)) {
-			t.Errorf("sidecar %d: the deadline is %v after the commit was sent, want %v", leader, deadline.Sub(sentAt), timeout)
+	memnet.Test(t, func(t *testing.T) {
+		const timeout, delay = 20 * time.Second, 300 * time.Millisecond
+		for leader := range 2 {
+			c := startCluster(t, 2)
+			cl, sentAt := c.all[0].client(), time.Now()
+			cl.send(1, commitOf(3, 41))
+			c.all[0].untilWaiting(1)
+			time.Sleep(delay)
+			c.lead(c.all[leader])
+			cl.committedAs(1, 0)
+			deadline := *c.all[leader].lastDeadline.Load()
+			if deadline.Before(sentAt.Add(timeout-time.Millisecond)) || deadline.After(time.Now().Add(timeout-delay)) {
+				t.Errorf("sidecar %d: the deadline is %v after the commit was sent, want %v", leader, deadline.Sub(sentAt), timeout)
+			}
 		}
-	}
+	})
 }
 
 // The new cluster has no record of the session, and may have been rewound.

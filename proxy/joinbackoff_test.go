@@ -6,6 +6,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -28,7 +29,7 @@ func TestOnlyARetriableErrorForAJoiningHeartbeatIsDelayed(t *testing.T) {
 		{&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberEpoch: 3}, loading, 0},
 		{heartbeat("m"), loading, 0},
 	} {
-		inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+		inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
 			kafka, err := kfake.NewCluster(kfake.Ports(9001), kfake.ListenFn(network.Listen))
 			if err != nil {
 				t.Fatal(err)
@@ -40,7 +41,7 @@ func TestOnlyARetriableErrorForAJoiningHeartbeatIsDelayed(t *testing.T) {
 				s.echo.answer = func(r *coordinator.Request) { r.Done(api.ErrorResponse(r.Body, c.code), nil) }
 			})
 			defer s.stop()
-			client := dialIn(t, network, s.Addrs()[0])
+			client := dialPatiently(t, s.Addrs()[0])
 			defer client.Close()
 			client.seesConsumerProtocol("kgo")
 			began := time.Now()

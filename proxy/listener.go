@@ -88,7 +88,7 @@ func (p *Proxy) checkSelfLoop() error {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(p.ctx, time.Second)
-		ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
+		ips, err := p.config.Net.LookupHost(ctx, host)
 		cancel()
 		if err != nil {
 			continue
@@ -102,10 +102,12 @@ func (p *Proxy) checkSelfLoop() error {
 	return nil
 }
 
-// listensOn reports whether the proxy's listeners accept connections to ip.
-func (p *Proxy) listensOn(ip net.IP) bool {
-	listenIP := net.ParseIP(p.listenHost)
+// listensOn reports whether the proxy's listeners accept connections to an IP address.
+func (p *Proxy) listensOn(addr string) bool {
+	ip, listenIP := net.ParseIP(addr), net.ParseIP(p.listenHost)
 	switch {
+	case ip == nil: // it has a zone
+		return false
 	case listenIP.Equal(ip):
 		return true
 	case p.listenHost == loopback:

@@ -68,6 +68,7 @@ func TestLateResponseToProduceWithoutAcksKeepsTheConnection(t *testing.T) {
 }
 
 func TestProduceWithoutAcksArrivesAfterTheClientHasClosed(t *testing.T) {
+	t.Parallel()
 	for name, handle := range map[string]func(request) []byte{
 		"silent broker":     func(request) []byte { return nil },
 		"responding broker": respondsToAll(50),

@@ -5,31 +5,23 @@ import (
 	"context"
 	"math/rand/v2"
 	"net"
-	"os"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Responses keep request order and their correlation ids, whether they come from the coordinator (immediately or late),
-// the proxy or any broker. A Produce with acks=0 gets none. Set ORDER_SEED to repeat a failure.
+// the proxy or any broker. A Produce with acks=0 gets none.
 func TestResponsesAreWrittenInRequestOrder(t *testing.T) {
-	seeds := []uint64{rand.Uint64(), rand.Uint64(), rand.Uint64()}
-	if s := os.Getenv("ORDER_SEED"); s != "" {
-		seed, err := strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		seeds = []uint64{seed}
-	}
-	for _, seed := range seeds {
+	for seed := range testseed.Each(t, testseed.Random(), 3) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) { replyOrder(t, seed) })
 	}
 }
@@ -99,7 +91,7 @@ func replyOrder(t *testing.T, seed uint64) {
 // The clock is fake, so any elapsed time means that a response waited for a timer. The benchmark
 // (e2e/bench -only pipeline) measures the real time.
 func TestPipelinedResponsesWaitForNoTimer(t *testing.T) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
 		ln, err := network.Listen("tcp", config.Upstream[0])
 		if err != nil {
 			t.Fatal(err)
@@ -119,7 +111,7 @@ func TestPipelinedResponsesWaitForNoTimer(t *testing.T) {
 		defer b.kill()
 		s := start(t, config, func(s *testProxy) { s.brokers.set(upstream.Broker{ID: 1, Host: "127.0.0.1", Port: 9001}) })
 		defer s.stop()
-		c := dialIn(t, network, s.Addrs()[1])
+		c := dialPatiently(t, s.Addrs()[1])
 		defer c.Close()
 
 		rng := rand.New(rand.NewPCG(1, 1))
@@ -261,29 +253,31 @@ func TestOutstandingRequestsCompleteAfterHalfClose(t *testing.T) {
 // next request.
 func TestLateResponseAfterSlowDialIsNotMismatched(t *testing.T) {
 	t.Parallel()
-	var all []*fakeBroker
-	handle := func(r request) []byte {
-		if r.APIKey == 3 {
-			return metadataOf(all...)(r)
+	memnet.Test(t, func(t *testing.T) {
+		var all []*fakeBroker
+		handle := func(r request) []byte {
+			if r.APIKey == 3 {
+				return metadataOf(all...)(r)
+			}
+			return echoBody(r)
 		}
-		return echoBody(r)
-	}
-	slow, b := newBroker(t, 1, handle), newBroker(t, 2, handle)
-	all = []*fakeBroker{slow, b}
-	dialed := make(chan struct{})
-	c := config(b.addr())
-	c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if addr == slow.addr() {
-			<-dialed
+		slow, b := newBroker(t, 1, handle), newBroker(t, 2, handle)
+		all = []*fakeBroker{slow, b}
+		dialed := make(chan struct{})
+		c := config(b.addr())
+		c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr == slow.addr() {
+				<-dialed
+			}
+			return memnet.Net(t).Connect(ctx, network, addr)
 		}
-		return new(net.Dialer).DialContext(ctx, network, addr)
-	}
-	s := start(t, c, func(s *testProxy) { s.brokers.set(slow.broker(), b.broker()) })
-	cl := dial(t, s.Addrs()[1])
-	cl.call(metadata())
-	close(dialed)
-	cl.sendBytes(frame(2, 0, 5, []byte("hello")))
-	if id, body := cl.receive(); id != 5 || string(body) != "hello" {
-		t.Fatalf("correlation id %d, %q", id, body)
-	}
+		s := start(t, c, func(s *testProxy) { s.brokers.set(slow.broker(), b.broker()) })
+		cl := dial(t, s.Addrs()[1])
+		cl.call(metadata())
+		close(dialed)
+		cl.sendBytes(frame(2, 0, 5, []byte("hello")))
+		if id, body := cl.receive(); id != 5 || string(body) != "hello" {
+			t.Fatalf("correlation id %d, %q", id, body)
+		}
+	})
 }

@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -21,7 +21,7 @@ import (
 type outage struct {
 	*testProxy
 	t       *testing.T
-	network *kfake.VirtualNetwork
+	network *memnet.Host
 	config  proxy.Config
 	broker  *fakeBroker
 }
@@ -33,7 +33,7 @@ func (emptyLog) LogID() [16]byte                     { return [16]byte{1} }
 func (emptyLog) Follow(func(replicate.StoredRecord)) {}
 
 func inOutage(t *testing.T, test func(*testing.T, *outage)) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
 		ln, err := network.Listen("tcp", config.Upstream[0])
 		if err != nil {
 			t.Fatal(err)
@@ -66,7 +66,7 @@ func inOutage(t *testing.T, test func(*testing.T, *outage)) {
 	})
 }
 
-func (o *outage) connect() *client { return dialIn(o.t, o.network, o.config.Listen) }
+func (o *outage) connect() *client { return dialPatiently(o.t, o.config.Listen) }
 
 // metadataFor returns a request for these topics, or for all if there are none.
 func metadataFor(topics ...string) *kmsg.MetadataRequest {

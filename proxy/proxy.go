@@ -14,7 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
-	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
@@ -68,8 +68,9 @@ type Config struct {
 	// ConsumerProtocol reports whether KIP-848 may currently be served. If it is nil, the protocol is never served.
 	ConsumerProtocol func() bool
 	Logger           *slog.Logger
-	Listener         func(network, addr string) (net.Listener, error) // defaults to net.Listen
-	Dial             auth.DialFunc                                    // defaults to dns.Dial
+	Net              hostnet.Host
+	Listener         func(network, addr string) (net.Listener, error) // defaults to Net.Listen
+	Dial             auth.DialFunc                                    // defaults to Net.Dial
 	// Authenticate logs in on a new broker connection. It returns when the SASL session expires, or the zero time for
 	// never. It is nil if the brokers require no login.
 	Authenticate func(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error)
@@ -164,10 +165,10 @@ type Proxy struct {
 // coordinator.
 func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, metrics *tracing.Metrics) *Proxy {
 	if config.Listener == nil {
-		config.Listener = net.Listen
+		config.Listener = config.Net.Listen
 	}
 	if config.Dial == nil {
-		config.Dial = dns.Dial
+		config.Dial = config.Net.Dial
 	}
 
 	config.MaxInflight = min(max(config.MaxInflight, 1), maxInflightLimit)

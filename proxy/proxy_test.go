@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -232,6 +233,7 @@ func start(t testing.TB, c proxy.Config, change ...func(*testProxy)) *testProxy 
 		f(s)
 	}
 	c.Logger = slog.New(slog.NewTextHandler(s.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	c.Net = memnet.Net(t)
 	if s.coordinator == nil {
 		s.coordinator = s.echo
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -37,16 +38,18 @@ func TestClientIsDisconnectedWhenItsBrokerMoves(t *testing.T) {
 // With ZooKeeper, only the controller accepts admin requests, so it matters which broker gets them.
 func TestConnectionReturnsToItsRestartedBroker(t *testing.T) {
 	t.Parallel()
-	a, _, s := twoBrokers(t, sockets)
-	c := dial(t, s.Addrs()[1])
-	c.call(metadata())
-	a.kill()
-	c.call(metadata())
-	before := len(a.requests())
-	a.listen(t, a.addr())
-	wait.For(t, "the broker gets the connection's requests again", func() bool {
+	memnet.Test(t, func(t *testing.T) {
+		a, _, s := twoBrokers(t, config)
+		c := dial(t, s.Addrs()[1])
 		c.call(metadata())
-		return len(a.requests()) > before
+		a.kill()
+		c.call(metadata())
+		before := len(a.requests())
+		a.listen(t, a.addr())
+		wait.For(t, "the broker gets the connection's requests again", func() bool {
+			c.call(metadata())
+			return len(a.requests()) > before
+		})
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -135,38 +136,40 @@ func TestLongAddOffsetsToTxn(t *testing.T) {
 // No other broker is tried. The client gets NOT_COORDINATOR and stays connected.
 func TestATransactionWhoseCoordinatorIsDown(t *testing.T) {
 	t.Parallel()
-	first := newBroker(t, 1, echoBody)
-	second := newBroker(t, 2, echoBody)
-	s := start(t, config(second.addr()), func(s *testProxy) { s.brokers.set(first.broker(), second.broker()) })
-	first.kill()
-	c, id := dial(t, s.Addrs()[1]), "tx"
-	begin := versioned(kmsg.NewPtrInitProducerIDRequest(), 4)
-	begin.TransactionalID = &id
-	add := versioned(kmsg.NewPtrAddPartitionsToTxnRequest(), 3)
-	add.TransactionalID, add.Topics = id, []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "orders", Partitions: []int32{0, 3}}}
-	end := versioned(kmsg.NewPtrEndTxnRequest(), 5)
-	end.TransactionalID = id
-	for _, req := range []kmsg.Request{begin, add, addOffsets("g", 3), end} {
-		var codes []int16
-		switch r := c.call(req).(type) {
-		case *kmsg.InitProducerIDResponse:
-			codes = append(codes, r.ErrorCode)
-		case *kmsg.AddPartitionsToTxnResponse:
-			for _, p := range r.Topics[0].Partitions {
-				codes = append(codes, p.ErrorCode)
+	memnet.Test(t, func(t *testing.T) {
+		first := newBroker(t, 1, echoBody)
+		second := newBroker(t, 2, echoBody)
+		s := start(t, config(second.addr()), func(s *testProxy) { s.brokers.set(first.broker(), second.broker()) })
+		first.kill()
+		c, id := dial(t, s.Addrs()[1]), "tx"
+		begin := versioned(kmsg.NewPtrInitProducerIDRequest(), 4)
+		begin.TransactionalID = &id
+		add := versioned(kmsg.NewPtrAddPartitionsToTxnRequest(), 3)
+		add.TransactionalID, add.Topics = id, []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "orders", Partitions: []int32{0, 3}}}
+		end := versioned(kmsg.NewPtrEndTxnRequest(), 5)
+		end.TransactionalID = id
+		for _, req := range []kmsg.Request{begin, add, addOffsets("g", 3), end} {
+			var codes []int16
+			switch r := c.call(req).(type) {
+			case *kmsg.InitProducerIDResponse:
+				codes = append(codes, r.ErrorCode)
+			case *kmsg.AddPartitionsToTxnResponse:
+				for _, p := range r.Topics[0].Partitions {
+					codes = append(codes, p.ErrorCode)
+				}
+			case *kmsg.AddOffsetsToTxnResponse:
+				codes = append(codes, r.ErrorCode)
+			case *kmsg.EndTxnResponse:
+				codes = append(codes, r.ErrorCode)
 			}
-		case *kmsg.AddOffsetsToTxnResponse:
-			codes = append(codes, r.ErrorCode)
-		case *kmsg.EndTxnResponse:
-			codes = append(codes, r.ErrorCode)
+			if len(codes) == 0 || slices.ContainsFunc(codes, func(code int16) bool { return code != kerr.NotCoordinator.Code }) {
+				t.Errorf("%s got errors %v", kmsg.NameForKey(req.Key()), codes)
+			}
 		}
-		if len(codes) == 0 || slices.ContainsFunc(codes, func(code int16) bool { return code != kerr.NotCoordinator.Code }) {
-			t.Errorf("%s got errors %v", kmsg.NameForKey(req.Key()), codes)
+		if seen := second.requests(); len(seen) != 0 {
+			t.Errorf("%d requests went to another broker", len(seen))
 		}
-	}
-	if seen := second.requests(); len(seen) != 0 {
-		t.Errorf("%d requests went to another broker", len(seen))
-	}
+	})
 }
 
 // refusingPeer is an active sidecar that refuses the requests forwarded to it.
@@ -219,17 +222,19 @@ func TestOffsetFetchThatAnOverloadedPeerRefusesIsRetriable(t *testing.T) {
 }
 
 func TestClientsRetryIfActiveSidecarIsTooOld(t *testing.T) {
-	older := refusingPeer{t, kerr.UnknownServerError, "ShareGroupHeartbeat version 1 is not for the coordinator"}
-	s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.echo, s.peers = newEcho(false), older })
-	c := dial(t, s.Addr().String())
-	for _, req := range relayed() {
-		if text := fmt.Sprintf("%+v", c.call(req)); !strings.Contains(text, fmt.Sprintf("ErrorCode:%d ", kerr.CoordinatorLoadInProgress.Code)) {
-			t.Errorf("%s: %.300s", kmsg.NameForKey(req.Key()), text)
+	memnet.Test(t, func(t *testing.T) {
+		older := refusingPeer{t, kerr.UnknownServerError, "ShareGroupHeartbeat version 1 is not for the coordinator"}
+		s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.echo, s.peers = newEcho(false), older })
+		c := dial(t, s.Addr().String())
+		for _, req := range relayed() {
+			if text := fmt.Sprintf("%+v", c.call(req)); !strings.Contains(text, fmt.Sprintf("ErrorCode:%d ", kerr.CoordinatorLoadInProgress.Code)) {
+				t.Errorf("%s: %.300s", kmsg.NameForKey(req.Key()), text)
+			}
 		}
-	}
-	if n := strings.Count(s.logs.String(), "active sidecar is too old"); n != 1 {
-		t.Errorf("%d lines:\n%s", n, s.logs)
-	}
+		if n := strings.Count(s.logs.String(), "active sidecar is too old"); n != 1 {
+			t.Errorf("%d lines:\n%s", n, s.logs)
+		}
+	})
 }
 
 func shareFetch(wait int32) *kmsg.ShareFetchRequest {
@@ -420,7 +425,7 @@ func TestFranzGoInAShareGroup(t *testing.T) {
 
 // A share session also does not move to a new upstream connection when the sidecar's SASL session expires.
 func TestShareSessionEndsWhenSidecarLoginExpires(t *testing.T) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
 		ln, err := network.Listen("tcp", config.Upstream[0])
 		if err != nil {
 			t.Fatal(err)
@@ -434,7 +439,7 @@ func TestShareSessionEndsWhenSidecarLoginExpires(t *testing.T) {
 			return time.Now().Add(10 * time.Second), nil
 		}
 		s := start(t, config)
-		sharing, other := dialIn(t, network, config.Listen), dialIn(t, network, config.Listen)
+		sharing, other := dialPatiently(t, config.Listen), dialPatiently(t, config.Listen)
 		sharing.call(shareFetch(0))
 		other.call(addOffsets("g", 3))
 		time.Sleep(9500 * time.Millisecond)

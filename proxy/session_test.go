@@ -10,12 +10,12 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -123,30 +123,32 @@ func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 // Each gets an error that clients retry.
 func TestQueuedRequestsAreAnsweredByTheirDeadline(t *testing.T) {
 	t.Parallel()
-	b := newBroker(t, 1, echoBody)
-	conf := config(b.addr())
-	conf.CommitTimeout = 200 * time.Millisecond
-	s := start(t, conf, func(s *testProxy) { s.echo = newEcho(false) })
-	commit := versioned(kmsg.NewPtrOffsetCommitRequest(), 7)
-	topic := kmsg.NewOffsetCommitRequestTopic()
-	topic.Topic = "t"
-	topic.Partitions = append(topic.Partitions, kmsg.NewOffsetCommitRequestTopicPartition())
-	commit.Topics = append(commit.Topics, topic)
-	begin := time.Now()
-	resp := dial(t, s.Addr().String()).call(commit).(*kmsg.OffsetCommitResponse)
-	if code := resp.Topics[0].Partitions[0].ErrorCode; code != kerr.CoordinatorNotAvailable.Code || time.Since(begin) < 200*time.Millisecond {
-		t.Fatalf("error %d after %v", code, time.Since(begin))
-	}
-	join := versioned(kmsg.NewPtrJoinGroupRequest(), 5)
-	join.RebalanceTimeoutMillis = 1000
-	if resp := dial(t, s.Addr().String()).call(join).(*kmsg.JoinGroupResponse); resp.ErrorCode != kerr.CoordinatorNotAvailable.Code {
-		t.Fatalf("error %d", resp.ErrorCode)
-	}
-	s.echo.set(true, 2)
-	time.Sleep(20 * time.Millisecond) // give a bug time to show
-	if n := len(s.echo.requests()); n != 0 {
-		t.Fatalf("%d requests were executed after they had been answered", n)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		b := newBroker(t, 1, echoBody)
+		conf := config(b.addr())
+		conf.CommitTimeout = 200 * time.Millisecond
+		s := start(t, conf, func(s *testProxy) { s.echo = newEcho(false) })
+		commit := versioned(kmsg.NewPtrOffsetCommitRequest(), 7)
+		topic := kmsg.NewOffsetCommitRequestTopic()
+		topic.Topic = "t"
+		topic.Partitions = append(topic.Partitions, kmsg.NewOffsetCommitRequestTopicPartition())
+		commit.Topics = append(commit.Topics, topic)
+		begin := time.Now()
+		resp := dial(t, s.Addr().String()).call(commit).(*kmsg.OffsetCommitResponse)
+		if code := resp.Topics[0].Partitions[0].ErrorCode; code != kerr.CoordinatorNotAvailable.Code || time.Since(begin) < 200*time.Millisecond {
+			t.Fatalf("error %d after %v", code, time.Since(begin))
+		}
+		join := versioned(kmsg.NewPtrJoinGroupRequest(), 5)
+		join.RebalanceTimeoutMillis = 1000
+		if resp := dial(t, s.Addr().String()).call(join).(*kmsg.JoinGroupResponse); resp.ErrorCode != kerr.CoordinatorNotAvailable.Code {
+			t.Fatalf("error %d", resp.ErrorCode)
+		}
+		s.echo.set(true, 2)
+		time.Sleep(20 * time.Millisecond) // give a bug time to show
+		if n := len(s.echo.requests()); n != 0 {
+			t.Fatalf("%d requests were executed after they had been answered", n)
+		}
+	})
 }
 
 func TestQueuedRequestsOfAClosedClientAreDropped(t *testing.T) {
@@ -227,10 +229,10 @@ func TestListGroupsShowsEachGroupOnItsNode(t *testing.T) {
 
 // A join that is returned unanswered is queued for at most the rebalance timeout, however long it was parked before.
 func TestJoinWhoseActivationEndsIsAnsweredByItsDeadline(t *testing.T) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, c proxy.Config) {
 		p := &park{}
 		s := start(t, c, func(s *testProxy) { s.echo.answer = p.keep })
-		cl := dialIn(t, network, c.Listen)
+		cl := dialPatiently(t, c.Listen)
 		join := versioned(kmsg.NewPtrJoinGroupRequest(), 5)
 		join.RebalanceTimeoutMillis = 300_000
 		cl.send(1, join)

@@ -2,27 +2,29 @@ package proxy_test
 
 import (
 	"context"
+	"net"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 func TestSlowLookupDoesNotFailADial(t *testing.T) {
-	withFakeClock(t, func(t *testing.T, n testNet) {
+	memnet.Test(t, func(t *testing.T) {
 		const lookupTime = 5 * time.Second
-		n.newBroker(t, 1, echoBody)
-		c := n.config("broker.test:9001")
-		resolver := dns.Resolver{Connect: c.Dial, Lookup: func(context.Context, string) ([]string, error) {
+		host, port, _ := net.SplitHostPort(newBroker(t, 1, echoBody).addr())
+		c := bubbleConfig("broker.test:" + port)
+		resolver := dns.Resolver{Connect: memnet.Local(t).DialContext, Lookup: func(context.Context, string) ([]string, error) {
 			time.Sleep(lookupTime)
-			return []string{"127.0.0.1"}, nil
+			return []string{host}, nil
 		}}
 		c.Dial = resolver.Dial
 		s := start(t, c)
 
 		began := time.Now()
-		client := n.dial(t, c.Listen)
+		client := dial(t, c.Listen)
 		client.sendBytes(frame(1, 4, 1, make([]byte, 30)))
 		client.receive()
 		failed := s.metrics.Value(tracing.UpstreamDialsFailed)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -12,7 +13,7 @@ import (
 )
 
 func TestOnlyFetchesWaitAfterLongSuspension(t *testing.T) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
 		kafka, err := kfake.NewCluster(kfake.Ports(9001), kfake.ListenFn(network.Listen))
 		if err != nil {
 			t.Fatal(err)
@@ -20,7 +21,7 @@ func TestOnlyFetchesWaitAfterLongSuspension(t *testing.T) {
 		defer kafka.Close()
 		s := start(t, config, func(s *testProxy) { s.brokers.set(upstream.Broker{Host: "127.0.0.1", Port: 9001}) })
 		defer s.stop()
-		c, fetch := dialIn(t, network, s.Addrs()[0]), versioned(kmsg.NewPtrFetchRequest(), 11)
+		c, fetch := dialPatiently(t, s.Addrs()[0]), versioned(kmsg.NewPtrFetchRequest(), 11)
 		defer c.Close()
 		expectDelay := func(what string, req kmsg.Request, want time.Duration) {
 			t.Helper()
@@ -44,7 +45,7 @@ func TestOnlyFetchesWaitAfterLongSuspension(t *testing.T) {
 }
 
 func TestFetchesWaitOnceAfterALongOutage(t *testing.T) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
 		kafka, err := kfake.NewCluster(kfake.Ports(9001), kfake.ListenFn(network.Listen))
 		if err != nil {
 			t.Fatal(err)
@@ -54,7 +55,7 @@ func TestFetchesWaitOnceAfterALongOutage(t *testing.T) {
 		config.LastOutage = func() time.Time { return lastOutage.Load().(func() time.Time)() }
 		s := start(t, config, func(s *testProxy) { s.brokers.set(upstream.Broker{Host: "127.0.0.1", Port: 9001}) })
 		defer s.stop()
-		client, fetch := dialIn(t, network, s.Addrs()[0]), versioned(kmsg.NewPtrFetchRequest(), 11)
+		client, fetch := dialPatiently(t, s.Addrs()[0]), versioned(kmsg.NewPtrFetchRequest(), 11)
 		defer client.Close()
 		const ongoing = 0
 		for _, c := range []struct {

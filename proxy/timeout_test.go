@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -18,35 +19,37 @@ const retryTimeout = 1500 * time.Millisecond // the proxy's own
 
 // --upstream-timeout applies on top of the request's own wait.
 func TestRequestWaitExtendsUpstreamTimeout(t *testing.T) {
-	b := newBroker(t, 1, func(r request) []byte {
-		time.Sleep(700 * time.Millisecond)
-		if r.APIKey == 78 {
-			return wire.AppendResponse(nil, r.CorrelationID, shareFetch(0).ResponseKind())
+	memnet.Test(t, func(t *testing.T) {
+		b := newBroker(t, 1, func(r request) []byte {
+			time.Sleep(700 * time.Millisecond)
+			if r.APIKey == 78 {
+				return wire.AppendResponse(nil, r.CorrelationID, shareFetch(0).ResponseKind())
+			}
+			return echoBody(r)
+		})
+		c := config(b.addr())
+		c.UpstreamTimeout = 200 * time.Millisecond
+		s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
+		produce := versioned(kmsg.NewPtrProduceRequest(), 8)
+		produce.Acks, produce.TimeoutMillis = -1, 5000
+		create := versioned(kmsg.NewPtrCreateTopicsRequest(), 4)
+		create.TimeoutMillis = 5000
+		deleted := versioned(kmsg.NewPtrDeleteRecordsRequest(), 1)
+		deleted.TimeoutMillis = 5000
+		var waiting []*client
+		for _, req := range []kmsg.Request{produce, create, deleted, shareFetch(5000)} {
+			cl := dial(t, s.Addrs()[1])
+			cl.send(1, req)
+			waiting = append(waiting, cl)
 		}
-		return echoBody(r)
+		for _, cl := range waiting {
+			cl.receive()
+		}
+		produce.Acks = 1 // the broker does not wait for replicas
+		impatient := dial(t, s.Addrs()[1])
+		impatient.send(1, produce)
+		impatient.closed()
 	})
-	c := config(b.addr())
-	c.UpstreamTimeout = 200 * time.Millisecond
-	s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
-	produce := versioned(kmsg.NewPtrProduceRequest(), 8)
-	produce.Acks, produce.TimeoutMillis = -1, 5000
-	create := versioned(kmsg.NewPtrCreateTopicsRequest(), 4)
-	create.TimeoutMillis = 5000
-	deleted := versioned(kmsg.NewPtrDeleteRecordsRequest(), 1)
-	deleted.TimeoutMillis = 5000
-	var waiting []*client
-	for _, req := range []kmsg.Request{produce, create, deleted, shareFetch(5000)} {
-		cl := dial(t, s.Addrs()[1])
-		cl.send(1, req)
-		waiting = append(waiting, cl)
-	}
-	for _, cl := range waiting {
-		cl.receive()
-	}
-	produce.Acks = 1 // the broker does not wait for replicas
-	impatient := dial(t, s.Addrs()[1])
-	impatient.send(1, produce)
-	impatient.closed()
 }
 
 // largeProduce returns a Produce request with n bytes of records.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -28,7 +28,7 @@ func TestOnlyAStalledLibrdkafkaProducerIsDisconnected(t *testing.T) {
 		"another client takes its time": {"kgo", 0, commitAs("other"), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+			inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
 				ln, err := network.Listen("tcp", "127.0.0.1:9001")
 				if err != nil {
 					t.Fatal(err)
@@ -47,7 +47,7 @@ func TestOnlyAStalledLibrdkafkaProducerIsDisconnected(t *testing.T) {
 				defer s.stop()
 				s.echo.answer = func(r *coordinator.Request) { r.Done(r.Body.ResponseKind(), nil) }
 
-				txn, group := dialIn(t, network, config.Listen), dialIn(t, network, config.Listen)
+				txn, group := dialPatiently(t, config.Listen), dialPatiently(t, config.Listen)
 				defer txn.Close()
 				defer group.Close()
 				hello := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: c.software, ClientSoftwareVersion: "2"}
@@ -72,7 +72,7 @@ func TestOnlyAStalledLibrdkafkaProducerIsDisconnected(t *testing.T) {
 
 // The producer can stall after it has replaced the connection that carried AddOffsetsToTxn.
 func TestStalledLibrdkafkaProducerIsDisconnectedAfterReconnecting(t *testing.T) {
-	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+	inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
 		ln, err := network.Listen("tcp", "127.0.0.1:9001")
 		if err != nil {
 			t.Fatal(err)
@@ -85,7 +85,7 @@ func TestStalledLibrdkafkaProducerIsDisconnectedAfterReconnecting(t *testing.T) 
 		defer s.stop()
 		hello := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "librdkafka", ClientSoftwareVersion: "2"}
 		connect := func() *client {
-			c := dialIn(t, network, config.Listen)
+			c := dialPatiently(t, config.Listen)
 			c.timeout = 10 * time.Second
 			c.call(hello)
 			return c
@@ -132,7 +132,7 @@ func TestProduceAndOffsetCommitOfOneTransactionDoNotOverlap(t *testing.T) {
 		"no transaction":             {produce(nil), commit(3, ""), "raw", slow, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+			inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
 				ln, err := network.Listen("tcp", "127.0.0.1:9001")
 				if err != nil {
 					t.Fatal(err)
@@ -153,7 +153,7 @@ func TestProduceAndOffsetCommitOfOneTransactionDoNotOverlap(t *testing.T) {
 				defer s.stop()
 				s.echo.answer = func(r *coordinator.Request) { go func() { r.Done(serve(r.Body), nil) }() }
 
-				first, second := dialIn(t, network, config.Listen), dialIn(t, network, config.Listen)
+				first, second := dialPatiently(t, config.Listen), dialPatiently(t, config.Listen)
 				defer first.Close()
 				defer second.Close()
 				first.timeout, second.timeout = time.Minute, time.Minute

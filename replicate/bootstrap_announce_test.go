@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
@@ -126,17 +127,19 @@ func TestRepeatedBootstrapAnnouncementIsKept(t *testing.T) {
 
 func TestPeersPersistBootstrapNode(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.BootstrapExpect = 3 })
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	bootstrapNode := min(f.all[0].n.ID(), f.all[1].n.ID(), f.all[2].n.ID())
-	for _, s := range f.all {
-		if s.n.ID() == bootstrapNode {
-			continue
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.BootstrapExpect = 3 })
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		bootstrapNode := min(f.all[0].n.ID(), f.all[1].n.ID(), f.all[2].n.ID())
+		for _, s := range f.all {
+			if s.n.ID() == bootstrapNode {
+				continue
+			}
+			f.stopped(s, false)
+			again := f.add(s.dir, nil)
+			if got := again.n.membership.bootstrap.bootstrapNode; got != bootstrapNode {
+				t.Errorf("%s saved the bootstrap node %q, want %q", s.n.ID(), got, bootstrapNode)
+			}
 		}
-		f.stopped(s, false)
-		again := f.add(s.dir, nil)
-		if got := again.n.membership.bootstrap.bootstrapNode; got != bootstrapNode {
-			t.Errorf("%s saved the bootstrap node %q, want %q", s.n.ID(), got, bootstrapNode)
-		}
-	}
+	})
 }

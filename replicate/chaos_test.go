@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,8 +12,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
-	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // The chaos test runs a fleet, clients and a seeded nemesis. The nemesis cuts links in one or both directions, resets
@@ -22,57 +22,28 @@ import (
 // restart on new addresses with or without their data. A seed fixes the faults but not goroutine scheduling, so a
 // failure may take a few runs to reproduce:
 //
-//	CHAOS_SEED=7 go test -run Chaos -count 20 ./replicate
+//	TEST_SEED=7 go test -run Chaos -count 20 ./replicate
 //
-// For more seeds, longer runs and production timing:
+// For more seeds and longer runs:
 //
 //	E2E_LONG=1 go test -run Chaos -timeout 1h ./replicate
 const (
-	chaosSeed    = "CHAOS_SEED"
 	chaosClients = 7 // every other client writes
 	chaosKeys    = 3
 )
 
-// quick has shortened timing: what takes 2s with it takes 15s in production.
-var (
-	quickRoles = roleTiming{
-		minReady:              500 * time.Millisecond,
-		minSteady:             100 * time.Millisecond,
-		minReadyToReplace:     200 * time.Millisecond,
-		deadTimeout:           700 * time.Millisecond,
-		deadUnreplacedTimeout: 3 * time.Second,
-		absentTimeout:         500 * time.Millisecond,
-		leaveGrace:            500 * time.Millisecond,
-		unreachableTimeout:    3 * time.Second,
-		maxExclusion:          time.Second,
-		minExclusion:          500 * time.Millisecond,
-		transferBackoff:       50 * time.Millisecond,
-	}
-	quickGossip = gossip.Timing{
-		MinJoinRetry: 20 * time.Millisecond, MaxJoinRetry: 200 * time.Millisecond, Rejoin: time.Second, RejoinAfterFailure: 500 * time.Millisecond,
-		Coalesce: 5 * time.Millisecond, Probe: 100 * time.Millisecond,
-	}
-)
-
 func TestChaosLosesNothingAndHealsByItself(t *testing.T) {
-	seeds, sizes, lasting, long := 2, []int{3, 5}, 4*time.Second, os.Getenv("E2E_LONG") != ""
-	if long {
-		seeds, sizes, lasting = 24, []int{3, 4, 5, 3, 5, 3}, 40*time.Second
+	seeds, sizes, lasting := 2, []int{3, 5}, 30*time.Second
+	if os.Getenv("E2E_LONG") != "" {
+		seeds, sizes, lasting = 24, []int{3, 4, 5, 3, 5, 3}, 5*time.Minute
 	}
-	first := uint64(time.Now().UnixNano()) % 1_000_000
-	if v := os.Getenv(chaosSeed); v != "" {
-		var err error
-		if first, err = strconv.ParseUint(v, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-		seeds = 1
-	}
-	for i := range seeds {
-		seed := first + uint64(i)
+	for _, seed := range testseed.Range(testseed.Random(), seeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			// The seed also determines the cluster size, so that it fully describes a run.
-			newChaos(t, seed, sizes[seed%uint64(len(sizes))], lasting, long && seed%3 == 0).run()
+			memnet.Test(t, func(t *testing.T) {
+				// The seed also determines the cluster size, so that it fully describes a run.
+				newChaos(t, seed, sizes[seed%uint64(len(sizes))], lasting).run()
+			})
 		})
 	}
 }
@@ -84,7 +55,6 @@ type chaos struct {
 	seed         uint64
 	rnd          *rand.Rand // used by the nemesis
 	lasting      time.Duration
-	real         bool // use production timing
 	net          *chaosNet
 	disks        []*chaosDisk
 	slots        []atomic.Pointer[sidecar]
@@ -94,20 +64,19 @@ type chaos struct {
 	value        atomic.Int64
 }
 
-func newChaos(t *testing.T, seed uint64, size int, lasting time.Duration, real bool) *chaos {
+func newChaos(t *testing.T, seed uint64, size int, lasting time.Duration) *chaos {
 	c := &chaos{
-		fleet: &fleet{T: t}, check: newChaosCheck(t), seed: seed, rnd: rand.New(rand.NewPCG(seed, 0)), lasting: lasting, real: real,
-		net: newChaosNet(), slots: make([]atomic.Pointer[sidecar], size), dirs: make([]string, size),
+		fleet: &fleet{T: t}, check: newChaosCheck(t), seed: seed, rnd: rand.New(rand.NewPCG(seed, 0)), lasting: lasting,
+		net: newChaosNet(memnet.Local(t).Network(), size), slots: make([]atomic.Pointer[sidecar], size), dirs: make([]string, size),
 	}
 	c.observe = c.check.observe
 	for range size {
 		c.disks = append(c.disks, new(chaosDisk))
 	}
 	t.Cleanup(func() { // after the sidecars have been stopped
-		close(c.net.stop)
 		if t.Failed() || testing.Verbose() {
-			t.Logf("to reproduce, run with %s=%d E2E_LONG=%q, several times if necessary; injected faults:\n%s",
-				chaosSeed, seed, os.Getenv("E2E_LONG"), strings.Join(c.script, "\n"))
+			t.Logf("to reproduce, run with TEST_SEED=%d E2E_LONG=%q, several times if necessary; injected faults:\n%s",
+				seed, os.Getenv("E2E_LONG"), strings.Join(c.script, "\n"))
 		}
 	})
 	return c
@@ -148,25 +117,20 @@ func (c *chaos) start(slot int) {
 	startTime := time.Now()
 	c.all = slices.DeleteFunc(c.all, func(s *sidecar) bool { return s.ended() })
 	s := c.add(c.dirs[slot], func(_ int, config *Config) {
-		config.Fsync = c.real // power failures are not simulated
+		config.Fsync = false // power failures are not simulated
 		if c.bootstrapped {
 			// Always give a join address, even a dead one. Otherwise a node that was never added would bootstrap.
 			config.Cluster.Join = append(config.Cluster.Join, "127.0.0.1:1")
 		}
-		config.RaftTimeout = 300 * time.Millisecond
-		hooks := testHooks{
-			dial: c.net.dialer(slot), wrapTransport: withFaults(chaosFaults{c.net, slot}),
-			wrapLogStore: func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, c.disks[slot]} },
+		host := c.net.hosts[slot]
+		config.Cluster.Net, config.Cluster.Gossip, config.Cluster.Peer = host.Net(), host.IP()+":0", host.IP()+":0"
+		config.Cluster.Security.Insecure = true
+		config.Cluster.hooks = testHooks{
+			wrapTransport: withFaults(chaosFaults{c.net, slot}),
+			wrapLogStore:  func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, c.disks[slot]} },
 		}
-		if !c.real {
-			hooks.gossipTiming, hooks.roleTiming = &quickGossip, &quickRoles
-		} else {
-			config.RaftTimeout = DefaultConfig("").RaftTimeout
-		}
-		config.Cluster.hooks = hooks
 	})
-	c.net.name(slot, s.n.ID(), s.n.PeerAddr(), s.n.GossipAddr())
-	s.n.membership.gossip.Partition(c.net.gossipCut(slot))
+	c.net.name(slot, s.n.ID())
 	c.slots[slot].Store(s)
 	c.bootstrapped = true
 	c.note("started %d in %v", slot, time.Since(startTime).Round(time.Millisecond))
@@ -231,7 +195,7 @@ func (c *chaos) client(number int, stop <-chan struct{}) {
 		select {
 		case <-stop:
 			return
-		case <-time.After(time.Duration(rnd.IntN(16)) * time.Millisecond):
+		case <-time.After(time.Duration(rnd.IntN(4)) * 40 * time.Millisecond): // coarse, so that clients collide
 		}
 		all := c.liveSidecars()
 		actives := slices.DeleteFunc(slices.Clone(all), func(s *sidecar) bool { return !s.active() })
@@ -282,10 +246,7 @@ func (c *chaos) step() {
 	if b >= a {
 		b++
 	}
-	hold, pause := time.Duration(100+c.rnd.IntN(900))*time.Millisecond, time.Duration(c.rnd.IntN(300))*time.Millisecond
-	if c.real {
-		hold, pause = 8*hold, 4*pause
-	}
+	hold, pause := time.Duration(800+c.rnd.IntN(7200))*time.Millisecond, time.Duration(c.rnd.IntN(1200))*time.Millisecond
 	stopped := c.process(process)
 	c.network(network, a, b)
 	if !slices.Contains(stopped, d) && c.disk(disk, d) {
@@ -398,7 +359,7 @@ func (c *chaos) network(kind, a, b int) {
 		}
 	case 8:
 		c.note("connections between %d and %d are reset", a, b)
-		c.net.reset(a, b)
+		c.net.network.Reset(c.net.hosts[a], c.net.hosts[b])
 	case 9, 10: // isolate the active sidecar, so that another is elected before it notices
 		c.usurp(b)
 	case 11: // a majority is cut off from the rest

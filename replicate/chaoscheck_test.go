@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 type chaosCheck struct {
 	*testing.T
 	began time.Time
+	ticks atomic.Int64 // calls of now
 
 	mu      sync.Mutex
 	active  map[uint64]string // term → active node
@@ -114,9 +116,9 @@ func (c *chaosCheck) write(client int, s *sidecar, liveSidecars func(id raft.Ser
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	term, before := inSync(s)
-	op := chaosOp{client: client, key: key, value: value, write: true, call: time.Since(c.began), node: s.n.ID()}
+	op := chaosOp{client: client, key: key, value: value, write: true, call: c.now(), node: s.n.ID()}
 	err := s.call(ctx, call)
-	op.returned, op.known = time.Since(c.began), err == nil
+	op.returned, op.known = c.now(), err == nil
 	if err == nil {
 		op.term, op.index = term, call.index
 		if now, after := inSync(s); term != 0 && now == term {
@@ -154,12 +156,12 @@ func (c *chaosCheck) has(s *sidecar, index uint64, value string) {
 func (c *chaosCheck) read(client int, s *sidecar, key string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	op := chaosOp{client: client, key: key, call: time.Since(c.began), known: true, node: s.n.ID()}
+	op := chaosOp{client: client, key: key, call: c.now(), known: true, node: s.n.ID()}
 	value, err := s.read(ctx, key)
 	if err != nil {
 		return false
 	}
-	op.value, op.returned = value, time.Since(c.began)
+	op.value, op.returned = value, c.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ops = append(c.ops, op)
@@ -346,3 +348,7 @@ func (c *chaosCheck) linearizable() {
 	}
 	c.Errorf("the history is not linearizable: %s", result)
 }
+
+// now returns the time since the start. Unlike the fake clock it never stands still, which would make an operation seem
+// concurrent with one that had already returned.
+func (c *chaosCheck) now() time.Duration { return time.Since(c.began) + time.Duration(c.ticks.Add(1)) }

@@ -1,28 +1,23 @@
 package replicate
 
 import (
-	"context"
 	"math/rand/v2"
-	"net"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 )
 
-// chaosNet is the network between the sidecars of a fleet. Faults apply to slots rather than sidecars, so a restarted
-// sidecar has the same faults whatever its ID and address.
-//
-// A cut link behaves like packet loss. TCP data arrives late but in order once it is restored, a close goes unnoticed,
-// and new connections, which need both directions, cannot be established. Gossip packets are dropped.
+// chaosNet is the network between the sidecars of a fleet. Each slot is a host, so a restarted sidecar has the same
+// faults whatever its ID and ports.
 type chaosNet struct {
-	stop chan struct{}
+	network *memnet.Network
+	hosts   []*memnet.Host // by slot
 
-	mu      sync.Mutex
-	changed chan struct{} // closed when any field below changes
-	slots   map[string]int
-	ways    map[slotLink]linkFaults
-	open    map[*chaosConn]struct{}
+	mu    sync.Mutex
+	slots map[string]int // by node ID
+	ways  map[slotLink]linkFaults
 }
 
 type slotLink struct{ from, to int }
@@ -34,32 +29,25 @@ type linkFaults struct {
 	drop, double int
 }
 
-// chaosConn is a proxied connection.
-type chaosConn struct {
-	slotLink  // from the dialer to the listener
-	near, far net.Conn
-}
-
-func newChaosNet() *chaosNet {
-	return &chaosNet{
-		stop: make(chan struct{}), changed: make(chan struct{}),
-		slots: map[string]int{}, ways: map[slotLink]linkFaults{}, open: map[*chaosConn]struct{}{},
+func newChaosNet(network *memnet.Network, size int) *chaosNet {
+	c := &chaosNet{network: network, slots: map[string]int{}, ways: map[slotLink]linkFaults{}}
+	for range size {
+		c.hosts = append(c.hosts, network.AddHost())
 	}
+	return c
 }
 
-// name assigns addresses and node ids to a slot.
-func (c *chaosNet) name(slot int, names ...string) {
+// name assigns a node ID to a slot.
+func (c *chaosNet) name(slot int, id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, n := range names {
-		c.slots[n] = slot
-	}
+	c.slots[id] = slot
 }
 
-func (c *chaosNet) slot(name string) (int, bool) {
+func (c *chaosNet) slot(id string) (int, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	slot, known := c.slots[name]
+	slot, known := c.slots[id]
 	return slot, known
 }
 
@@ -68,141 +56,20 @@ func (c *chaosNet) set(w slotLink, f linkFaults) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ways[w] = f
-	close(c.changed)
-	c.changed = make(chan struct{})
+	c.network.SetLink(c.hosts[w.from], c.hosts[w.to], memnet.Link{Cut: f.cut, Delay: f.delay})
 }
 
 func (c *chaosNet) healAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.ways)
-	close(c.changed)
-	c.changed = make(chan struct{})
+	c.network.Heal()
 }
 
-func (c *chaosNet) faults(w slotLink) (f linkFaults, changed <-chan struct{}) {
+func (c *chaosNet) faults(w slotLink) linkFaults {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ways[w], c.changed
-}
-
-// pass waits until a link is open. It returns false if the test ends or done is closed.
-func (c *chaosNet) pass(w slotLink, done <-chan struct{}) bool {
-	for {
-		f, changed := c.faults(w)
-		if !f.cut {
-			return true
-		}
-		select {
-		case <-changed:
-		case <-done:
-			return false
-		case <-c.stop:
-			return false
-		}
-	}
-}
-
-// reset breaks every connection between two slots, like a middlebox that has lost its state.
-func (c *chaosNet) reset(a, b int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for conn := range c.open {
-		if conn.slotLink == (slotLink{a, b}) || conn.slotLink == (slotLink{b, a}) {
-			_ = conn.near.Close()
-			_ = conn.far.Close()
-		}
-	}
-}
-
-// dialer returns the dial function for a slot.
-func (c *chaosNet) dialer(from int) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		to, known := c.slot(addr)
-		there, back := slotLink{from, to}, slotLink{to, from}
-		if known && !(c.pass(there, ctx.Done()) && c.pass(back, ctx.Done())) {
-			return nil, &net.OpError{Op: "dial", Net: network, Err: context.DeadlineExceeded}
-		}
-		var d net.Dialer
-		far, err := d.DialContext(ctx, network, addr)
-		if err != nil || !known {
-			return far, err
-		}
-		ours, theirs, err := loopbackPair(ctx)
-		if err != nil {
-			_ = far.Close()
-			return nil, err
-		}
-		conn := &chaosConn{slotLink: there, near: ours, far: far}
-		c.mu.Lock()
-		c.open[conn] = struct{}{}
-		c.mu.Unlock()
-		var pumps sync.WaitGroup
-		pumps.Go(func() { c.pump(there, ours, far) })
-		pumps.Go(func() { c.pump(back, far, ours) })
-		go func() {
-			pumps.Wait()
-			c.mu.Lock()
-			delete(c.open, conn)
-			c.mu.Unlock()
-		}()
-		return theirs, nil
-	}
-}
-
-// loopbackPair returns both ends of a loopback connection.
-func loopbackPair(ctx context.Context) (ours, theirs net.Conn, err error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return nil, nil, err
-	}
-	defer l.Close()
-	var d net.Dialer
-	if theirs, err = d.DialContext(ctx, "tcp", l.Addr().String()); err != nil {
-		return nil, nil, err
-	}
-	if ours, err = l.Accept(); err != nil {
-		_ = theirs.Close()
-		return nil, nil, err
-	}
-	return ours, theirs, nil
-}
-
-// pump copies one direction of a connection. When the source ends, it waits for the link to be open and closes the sink
-// completely, since peers have no use for a half-open connection. Write errors are left for the opposite pump to
-// notice.
-func (c *chaosNet) pump(w slotLink, from, to net.Conn) {
-	defer to.Close()
-	defer c.pass(w, nil)
-	buf := make([]byte, 64<<10)
-	for dead := false; ; {
-		n, err := from.Read(buf)
-		if n > 0 && !dead {
-			if !c.pass(w, nil) {
-				return
-			}
-			if f, _ := c.faults(w); f.delay > 0 {
-				select {
-				case <-time.After(f.delay):
-				case <-c.stop:
-				}
-			}
-			_, werr := to.Write(buf[:n])
-			dead = werr != nil
-		}
-		if err != nil {
-			return
-		}
-	}
-}
-
-// gossipCut returns the gossip partition function for a slot.
-func (c *chaosNet) gossipCut(from int) func(addr string) bool {
-	return func(addr string) bool {
-		to, known := c.slot(addr)
-		f, _ := c.faults(slotLink{from, to})
-		return known && f.cut
-	}
+	return c.ways[w]
 }
 
 // chaosFaults drops or duplicates a slot's raft requests and drops responses. Cuts and delays apply to connections
@@ -217,7 +84,7 @@ func (f chaosFaults) request(to raft.ServerID) int {
 	if !known {
 		return 1
 	}
-	faults, _ := f.chaosNet.faults(slotLink{f.from, slot})
+	faults := f.faults(slotLink{f.from, slot})
 	switch {
 	case rand.IntN(100) < faults.drop:
 		return 0
@@ -232,7 +99,7 @@ func (f chaosFaults) response(from raft.ServerID) bool {
 	if !known {
 		return true
 	}
-	faults, _ := f.chaosNet.faults(slotLink{slot, f.from})
+	faults := f.faults(slotLink{slot, f.from})
 	return rand.IntN(100) >= faults.drop
 }
 

@@ -1,11 +1,11 @@
 package replicate
 
 import (
-	"context"
 	"net"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
@@ -63,6 +63,8 @@ type ClusterConfig struct {
 	ClientACLs bool
 	// Forwarded takes ownership of an incoming connection that carries requests forwarded by the node with ID from.
 	Forwarded func(conn net.Conn, from string)
+	// Net carries gossip and the peer port.
+	Net hostnet.Host
 
 	hooks testHooks
 }
@@ -77,20 +79,16 @@ type PortError struct {
 func (e *PortError) Error() string { return e.Flag + " " + e.Addr + ": " + e.Err.Error() }
 func (e *PortError) Unwrap() error { return e.Err }
 
-// testHooks lets tests inject faults and shorten timeouts. It is zero in production.
+// testHooks lets tests inject faults and lengthen timeouts. It is zero in production.
 type testHooks struct {
-	dial            func(ctx context.Context, network, addr string) (net.Conn, error) // dials peer ports
-	wrapTransport   func(raft.Transport) raft.Transport                               // wraps the raft transport
-	wrapLogStore    func(raft.LogStore) raft.LogStore                                 // wraps the raft log
-	gossipTiming    *gossip.Timing
-	bootstrapTiming *bootstrapTiming
-	roleTiming      *roleTiming
-	closeDeadline   chan time.Time                                  // replaces the timer of closeTimeout
-	diskSpace       func(dir string) (free, total int64, err error) // reports disk space
+	wrapTransport func(raft.Transport) raft.Transport // wraps the raft transport
+	wrapLogStore  func(raft.LogStore) raft.LogStore   // wraps the raft log
+	gossipTiming  *gossip.Timing
+	closeDeadline chan time.Time                                  // replaces the timer of closeTimeout
+	diskSpace     func(dir string) (free, total int64, err error) // reports disk space
 
-	transferWait        time.Duration // overrides the transferWait constant
-	peerStopWait        time.Duration // overrides how long WaitForPeerShutdown waits without an active sidecar
-	cutOffCheckInterval time.Duration // overrides the cutOffCheckInterval constant
+	transferWait time.Duration // overrides the transferWait constant
+	peerStopWait time.Duration // overrides how long WaitForPeerShutdown waits without an active sidecar
 }
 
 // Security configures authentication for gossip and the peer port. With none configured, only loopback peers are

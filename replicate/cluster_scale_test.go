@@ -18,16 +18,15 @@ import (
 // raft, know the active sidecar, and can replace a dead voter. Any three of them can carry on with all the data. The
 // idle cost of one more sidecar is derived from the difference between a small and a large fleet.
 func TestHundredSidecarsSettleIntoVotersStandbysAndIdleForwarders(t *testing.T) {
-	size, timing := 25, fastHooks
+	size := 25
 	if os.Getenv("E2E_LONG") != "" {
-		size, timing = 100, testHooks{}
+		size = 100
 	}
 	f := &fleet{T: t}
 	grow := func(to int) {
 		for len(f.all) < to {
 			f.add("", func(i int, c *Config) { // in memory, since none restarts
 				c.Cluster.Join = c.Cluster.Join[:min(3, len(c.Cluster.Join))]
-				c.Cluster.hooks = timing
 			})
 			// Starting all at once would let the push/pulls starve raft past its timeouts on two cores.
 			if n := len(f.all); n == to || n > 5 && n%10 == 0 {

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
-	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // sidecar drives a Node as the coordinator would, on its own goroutine. It receives events and, while active, appends
@@ -256,32 +256,7 @@ func (s *sidecar) call(ctx context.Context, call *appendCall) error {
 	}
 }
 
-// fastHooks shortens timeouts, and nothing else, so that a fleet grows and heals in seconds.
-var fastHooks = testHooks{
-	gossipTiming: &gossip.Timing{
-		MinJoinRetry: 20 * time.Millisecond, MaxJoinRetry: 200 * time.Millisecond, Rejoin: time.Second, RejoinAfterFailure: time.Second,
-		Coalesce: time.Millisecond, Probe: 300 * time.Millisecond,
-	},
-	bootstrapTiming: &bootstrapTiming{
-		discoveryWait: 300 * time.Millisecond, debounce: 10 * time.Millisecond, retryInterval: 100 * time.Millisecond, queryTimeout: 2 * time.Second,
-		reportInterval: 30 * time.Second,
-	},
-	roleTiming: &roleTiming{
-		minReady:              2 * time.Second,
-		minSteady:             200 * time.Millisecond,
-		minReadyToReplace:     200 * time.Millisecond,
-		deadTimeout:           time.Second,
-		deadUnreplacedTimeout: 3 * time.Second,
-		absentTimeout:         time.Second,
-		leaveGrace:            2 * time.Second,
-		unreachableTimeout:    15 * time.Second,
-		maxExclusion:          5 * time.Second,
-		minExclusion:          500 * time.Millisecond,
-		transferBackoff:       50 * time.Millisecond,
-	},
-}
-
-// fleet is an in-process cluster that communicates over loopback.
+// fleet is an in-process cluster that communicates over loopback, which is fake in memnet.Test.
 type fleet struct {
 	*testing.T
 	all     []*sidecar
@@ -312,7 +287,7 @@ func (f *fleet) add(dir string, change func(i int, c *Config)) *sidecar {
 	}
 	// Use a unique cluster name, because another fleet, in any process, may reuse these ports.
 	name := fmt.Sprint(f.Name(), "-", os.Getpid())
-	c.Cluster = &ClusterConfig{Name: name, Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, hooks: fastHooks}
+	c.Cluster = &ClusterConfig{Name: name, Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, Net: memnet.Net(f.T)}
 	for _, s := range f.all {
 		if !s.ended() {
 			c.Cluster.Join = append(c.Cluster.Join, s.n.GossipAddr())
@@ -430,157 +405,177 @@ func (f *fleet) configuration() map[string]string {
 
 func TestThreeSidecarsBecomeVoters(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3, nil)
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	for i := range 20 {
-		f.put(fmt.Sprint("key", i), "value")
-	}
-	for _, s := range f.all {
-		wait.For(t, "record on every replica", func() bool { return s.value("key19") == "value" })
-	}
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, nil)
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		for i := range 20 {
+			f.put(fmt.Sprint("key", i), "value")
+		}
+		for _, s := range f.all {
+			wait.For(t, "record on every replica", func() bool { return s.value("key19") == "value" })
+		}
+	})
 }
 
 func TestFailoverLosesNothing(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3, nil)
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.put("before", "1")
-	f.stopped(f.active(), false)
-	f.put("after", "2")
-	if got := f.active().value("before"); got != "1" {
-		t.Fatalf("before is %q", got)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, nil)
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		f.put("before", "1")
+		f.stopped(f.active(), false)
+		f.put("after", "2")
+		if got := f.active().value("before"); got != "1" {
+			t.Fatalf("before is %q", got)
+		}
+	})
 }
 
 func TestTwoSidecarsAreAVoterAndAStandby(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 2, nil)
-	wait.For(t, "voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
-	f.put("key", "value")
-	wait.For(t, "record on the standby", func() bool { return f.all[0].value("key") == "value" && f.all[1].value("key") == "value" })
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 2, nil)
+		wait.For(t, "voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
+		f.put("key", "value")
+		wait.For(t, "record on the standby", func() bool { return f.all[0].value("key") == "value" && f.all[1].value("key") == "value" })
+	})
 }
 
 // A leaving replica does not wait for nodes with --role client, which cannot replace it.
 func TestClientRoleOnlyForwards(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 4, func(i int, c *Config) {
-		if i == 1 || i == 2 {
-			c.Dir, c.Cluster.RequestedRole = "", RoleClient
-		}
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 4, func(i int, c *Config) {
+			if i == 1 || i == 2 {
+				c.Dir, c.Cluster.RequestedRole = "", RoleClient
+			}
+		})
+		f.awaitRoles(1, 1, 2) // the last to join is the standby
+		f.put("key", "value")
+		wait.For(t, "clients to know who is active", func() bool {
+			_, one, _ := f.all[1].n.Active()
+			_, other, _ := f.all[2].n.Active()
+			return one == f.all[0].n.ID() && other == one
+		})
+		f.stopped(f.all[3], true)
+		f.stopped(f.all[0], true)
+		f.awaitRoles(0, 0, 2)
 	})
-	f.awaitRoles(1, 1, 2) // the last to join is the standby
-	f.put("key", "value")
-	wait.For(t, "clients to know who is active", func() bool {
-		_, one, _ := f.all[1].n.Active()
-		_, other, _ := f.all[2].n.Active()
-		return one == f.all[0].n.ID() && other == one
-	})
-	f.stopped(f.all[3], true)
-	f.stopped(f.all[0], true)
-	f.awaitRoles(0, 0, 2)
 }
 
 // This includes the vote of a leader that is not an anchor, which transfers leadership first.
 func TestAnchorsReplaceOtherVoters(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3, nil)
-	f.awaitRoles(3, 0, 0)
-	f.put("key", "value")
-	for range 3 {
-		f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.RequestedRole = RoleAnchor })
-	}
-	wait.For(t, "three anchors with a vote", func() bool {
-		return !slices.ContainsFunc(f.all[3:], func(s *sidecar) bool { return s.n.Status().Role != RoleVoter }) && f.roles()[RoleVoter] == 3
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, nil)
+		f.awaitRoles(3, 0, 0)
+		f.put("key", "value")
+		for range 3 {
+			f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.RequestedRole = RoleAnchor })
+		}
+		wait.For(t, "three anchors with a vote", func() bool {
+			return !slices.ContainsFunc(f.all[3:], func(s *sidecar) bool { return s.n.Status().Role != RoleVoter }) && f.roles()[RoleVoter] == 3
+		})
+		f.put("another", "value")
+		if got := f.active().value("key"); got != "value" {
+			t.Errorf("the value written earlier is now %q", got)
+		}
 	})
-	f.put("another", "value")
-	if got := f.active().value("key"); got != "value" {
-		t.Errorf("the value written earlier is now %q", got)
-	}
 }
 
 func TestSixSidecarsHaveThreeVotersTwoStandbysAndOneForwarder(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 6, nil)
-	f.awaitRoles(3, 2, 1)
-	f.put("key", "value")
-	wait.For(t, "everyone to know who is active", func() bool {
-		active := f.active().n.ID()
-		for _, s := range f.all {
-			if _, node, _ := s.n.Active(); node != active {
-				return false
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 6, nil)
+		f.awaitRoles(3, 2, 1)
+		f.put("key", "value")
+		wait.For(t, "everyone to know who is active", func() bool {
+			active := f.active().n.ID()
+			for _, s := range f.all {
+				if _, node, _ := s.n.Active(); node != active {
+					return false
+				}
 			}
-		}
-		return true
+			return true
+		})
+		f.replaced()
+		f.awaitRoles(3, 2, 0)
 	})
-	f.replaced()
-	f.awaitRoles(3, 2, 0)
 }
 
 func TestExactlyOneExpectedNodeBootstraps(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.BootstrapExpect = 3 })
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	id := f.all[0].n.Status().ClusterID
-	for _, s := range f.all {
-		if got := s.n.Status().ClusterID; got != id || id == "" {
-			t.Fatalf("cluster ids %q and %q", id, got)
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.BootstrapExpect = 3 })
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		id := f.all[0].n.Status().ClusterID
+		for _, s := range f.all {
+			if got := s.n.Status().ClusterID; got != id || id == "" {
+				t.Fatalf("cluster ids %q and %q", id, got)
+			}
 		}
-	}
+	})
 }
 
 func TestClusterShrinksToOneAndReadmitsNodes(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3, nil)
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.put("key", "value")
-	var dirs []string
-	for _, s := range f.all[:2] { // the first is the active one
-		f.stopped(s, true)
-		dirs = append(dirs, s.dir)
-		f.put("key", "value of those who stay")
-	}
-	last := f.all[2]
-	wait.For(t, "cluster of one", func() bool { return len(f.configuration()) == 1 && f.configuration()[last.n.ID()] == RoleVoter })
-	for _, dir := range dirs {
-		f.add(dir, nil)
-	}
-	wait.For(t, "three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.put("another", "value")
-	for _, s := range f.all[2:] {
-		wait.For(t, "record on every replica", func() bool { return s.value("another") == "value" })
-	}
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, nil)
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		f.put("key", "value")
+		var dirs []string
+		for _, s := range f.all[:2] { // the first is the active one
+			f.stopped(s, true)
+			dirs = append(dirs, s.dir)
+			f.put("key", "value of those who stay")
+		}
+		last := f.all[2]
+		wait.For(t, "cluster of one", func() bool { return len(f.configuration()) == 1 && f.configuration()[last.n.ID()] == RoleVoter })
+		for _, dir := range dirs {
+			f.add(dir, nil)
+		}
+		wait.For(t, "three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
+		f.put("another", "value")
+		for _, s := range f.all[2:] {
+			wait.For(t, "record on every replica", func() bool { return s.value("another") == "value" })
+		}
+	})
 }
 
 func TestAWipedMemberComesBackAsANewNode(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3, nil)
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.put("key", "value")
-	old := f.all[1]
-	f.stopped(old, false)
-	fresh := f.add(t.TempDir(), nil)
-	wait.For(t, "new voter in the old one's place", func() bool {
-		c := f.configuration()
-		return c[fresh.n.ID()] == RoleVoter && c[old.n.ID()] == "" && len(c) == 3
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, nil)
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		f.put("key", "value")
+		old := f.all[1]
+		f.stopped(old, false)
+		fresh := f.add(t.TempDir(), nil)
+		wait.For(t, "new voter in the old one's place", func() bool {
+			c := f.configuration()
+			return c[fresh.n.ID()] == RoleVoter && c[old.n.ID()] == "" && len(c) == 3
+		})
+		wait.For(t, "copy", func() bool { return fresh.value("key") == "value" })
 	})
-	wait.For(t, "copy", func() bool { return fresh.value("key") == "value" })
 }
 
 func TestClusterReformsAfterRestartOnNewAddresses(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3, nil)
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.put("key", "value")
-	old := f.all
-	for _, s := range old {
-		f.stopped(s, false)
-	}
-	f.all = nil
-	for _, s := range old { // each binds port 0 and so gets new ports
-		f.add(s.dir, nil)
-	}
-	f.put("another", "value")
-	for _, s := range f.all {
-		wait.For(t, "record on every replica", func() bool { return s.value("key") == "value" && s.value("another") == "value" })
-	}
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, nil)
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		f.put("key", "value")
+		old := f.all
+		for _, s := range old {
+			f.stopped(s, false)
+		}
+		f.all = nil
+		for _, s := range old { // each binds port 0 and so gets new ports
+			f.add(s.dir, nil)
+		}
+		f.put("another", "value")
+		for _, s := range f.all {
+			wait.For(t, "record on every replica", func() bool { return s.value("key") == "value" && s.value("another") == "value" })
+		}
+	})
 }

@@ -1,7 +1,6 @@
 package replicate
 
 import (
-	"cmp"
 	"context"
 	"math/rand/v2"
 	"reflect"
@@ -39,19 +38,18 @@ func (m *membership) isCutOff() bool {
 // transferIfCutOff transfers leadership to a voter that reaches the upstream cluster in cutOffChecks consecutive checks
 // while this node does not.
 func (m *membership) transferIfCutOff(r *replica, term uint64) {
-	interval := cmp.Or(m.config.hooks.cutOffCheckInterval, cutOffCheckInterval)
 	transferees := r.transport.transferees()
 	// Shuffle, because a voter that wants to be replaced transfers leadership back (planRebalance).
 	rand.Shuffle(len(transferees), reflect.Swapper(transferees))
 	i := slices.IndexFunc(transferees, m.canReplaceCutOffLeader)
 	if i < 0 {
-		r.sleep(interval)
+		r.sleep(cutOffCheckInterval)
 		return
 	}
 	to := transferees[i]
 	for range cutOffChecks {
 		m.config.Upstream.RequestRefresh()
-		if !r.sleep(interval) || !m.isCutOff() || !r.isLeaderIn(term) || !m.canReplaceCutOffLeader(to) {
+		if !r.sleep(cutOffCheckInterval) || !m.isCutOff() || !r.isLeaderIn(term) || !m.canReplaceCutOffLeader(to) {
 			return
 		}
 	}

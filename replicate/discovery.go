@@ -50,7 +50,7 @@ func (c ClusterConfig) gossipConfig(node, peerAddr string, logger *slog.Logger) 
 	config := gossip.Config{
 		Node: node, Cluster: c.Name, Bind: c.Gossip, Advertise: c.Advertise, Join: c.Join, StaticTags: tags,
 		Keyring: s.Keyring, ReadKeyring: s.ReadKeyring, AllowPlaintext: s.CAFile != "" || s.Insecure,
-		Quiet: c.RequestedRole == RoleClient, Logger: logger,
+		Quiet: c.RequestedRole == RoleClient, Logger: logger, Net: c.Net,
 	}
 	if len(s.Keyring) == 0 && s.Token != "" {
 		config.Keyring = [][]byte{peer.GossipKey(s.Token)}

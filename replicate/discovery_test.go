@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
@@ -15,7 +16,7 @@ import (
 // startGossip joins a gossip pool with the configuration that follows from c.
 func startGossip(t *testing.T, c ClusterConfig, node string) *gossip.Pool {
 	t.Helper()
-	c.Name, c.Gossip, c.hooks = "test", "127.0.0.1:0", fastHooks
+	c.Name, c.Gossip, c.Net = "test", "127.0.0.1:0", memnet.Net(t)
 	g, err := gossip.Open(c.gossipConfig(node, "127.0.0.1:1", slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
@@ -37,22 +38,24 @@ func TestClusterConfigIsPublishedAsTags(t *testing.T) {
 }
 
 func TestJoinTokenEncryptsGossip(t *testing.T) {
-	withToken := func(token string, join ...string) ClusterConfig {
-		return ClusterConfig{Join: join, Security: Security{Token: token}}
-	}
-	a := startGossip(t, withToken("secret"), "a")
-	b := startGossip(t, withToken("secret", a.Addr()), "b")
-	for _, g := range []*gossip.Pool{a, b} {
-		wait.For(t, "two live members", func() bool {
-			m := g.Members()
-			return len(m) == 2 && m[0].State == gossip.Alive && m[1].State == gossip.Alive
-		})
-	}
-	outsider := startGossip(t, withToken("guess", a.Addr()), "c")
-	wait.For(t, "a failed join", func() bool { return outsider.JoinError() != "" })
-	if len(outsider.Members()) != 1 {
-		t.Error(outsider.Members())
-	}
+	memnet.Test(t, func(t *testing.T) {
+		withToken := func(token string, join ...string) ClusterConfig {
+			return ClusterConfig{Join: join, Security: Security{Token: token}}
+		}
+		a := startGossip(t, withToken("secret"), "a")
+		b := startGossip(t, withToken("secret", a.Addr()), "b")
+		for _, g := range []*gossip.Pool{a, b} {
+			wait.For(t, "two live members", func() bool {
+				m := g.Members()
+				return len(m) == 2 && m[0].State == gossip.Alive && m[1].State == gossip.Alive
+			})
+		}
+		outsider := startGossip(t, withToken("guess", a.Addr()), "c")
+		wait.For(t, "a failed join", func() bool { return outsider.JoinError() != "" })
+		if len(outsider.Members()) != 1 {
+			t.Error(outsider.Members())
+		}
+	})
 }
 
 // When --auto-recover will heal a split, the operator must not be told to empty the surviving data directory.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
@@ -32,74 +32,80 @@ const (
 // A leader with a full disk transfers leadership to a voter that has space.
 func TestLeaderWithFullDiskTransfersLeadership(t *testing.T) {
 	t.Parallel()
-	free, change := smallDisks(3)
-	f := newFleet(t, 3, change)
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.put("a", "1")
-	old := f.active()
-	for i, s := range f.all {
-		if s == old {
-			free[i].Store(full)
+	memnet.Test(t, func(t *testing.T) {
+		free, change := smallDisks(3)
+		f := newFleet(t, 3, change)
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		f.put("a", "1")
+		old := f.active()
+		for i, s := range f.all {
+			if s == old {
+				free[i].Store(full)
+			}
 		}
-	}
-	wait.For(t, "another one that is active", func() bool { return !old.active() && f.active() != old })
-	f.put("a", "2")
+		wait.For(t, "another one that is active", func() bool { return !old.active() && f.active() != old })
+		f.put("a", "2")
+	})
 }
 
 // While a majority of the disks is full, no leader could commit, so leadership stays put even after a failed entry.
 // Once a majority has space, one of those voters takes over.
 func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 	t.Parallel()
-	free, change := smallDisks(3)
-	said := &messages{said: map[string]bool{}}
-	f := newFleet(t, 3, func(i int, c *Config) {
-		change(i, c)
-		c.Logger = slog.New(said)
-	})
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.put("a", "1")
-	for i := range free {
-		free[i].Store(full)
-	}
-	wait.For(t, "a new term of the same leader", func() bool {
-		if err := f.active().append(t.Context(), "a", "2"); err == nil {
-			t.Error("taken")
+	memnet.Test(t, func(t *testing.T) {
+		free, change := smallDisks(3)
+		said := &messages{said: map[string]bool{}}
+		f := newFleet(t, 3, func(i int, c *Config) {
+			change(i, c)
+			c.Logger = slog.New(said)
+		})
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		f.put("a", "1")
+		for i := range free {
+			free[i].Store(full)
 		}
-		return said.some("forcing a new term")
-	})
-	wait.For(t, "leader that stays", func() bool { return said.some("keeping leadership") })
-	if said.some("transferring leadership") {
-		t.Error("leadership was transferred to a full disk")
-	}
-	old := f.active()
-	for i, s := range f.all {
-		if s != old {
-			free[i].Store(roomy)
+		wait.For(t, "a new term of the same leader", func() bool {
+			if err := f.active().append(t.Context(), "a", "2"); err == nil {
+				t.Error("taken")
+			}
+			return said.some("forcing a new term")
+		})
+		wait.For(t, "leader that stays", func() bool { return said.some("keeping leadership") })
+		if said.some("transferring leadership") {
+			t.Error("leadership was transferred to a full disk")
 		}
-	}
-	wait.For(t, "another one that is active", func() bool { return !old.active() && f.active() != old })
-	f.put("a", "3")
+		old := f.active()
+		for i, s := range f.all {
+			if s != old {
+				free[i].Store(roomy)
+			}
+		}
+		wait.For(t, "another one that is active", func() bool { return !old.active() && f.active() != old })
+		f.put("a", "3")
+	})
 }
 
 // A leader whose followers have no space must resign in order to close, or its pending entries would never complete.
 func TestLeaderThatCannotReplicateClosesInTime(t *testing.T) {
 	t.Parallel()
-	free, change := smallDisks(3)
-	f := newFleet(t, 3, change)
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.put("a", "1")
-	leader := f.active()
-	for i, s := range f.all {
-		if s != leader {
-			free[i].Store(full)
+	memnet.Test(t, func(t *testing.T) {
+		free, change := smallDisks(3)
+		f := newFleet(t, 3, change)
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		f.put("a", "1")
+		leader := f.active()
+		for i, s := range f.all {
+			if s != leader {
+				free[i].Store(full)
+			}
 		}
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if err := leader.append(ctx, "a", "2"); err == nil {
-		t.Error("an entry was acknowledged with only one of three replicas")
-	}
-	leader.stop()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := leader.append(ctx, "a", "2"); err == nil {
+			t.Error("an entry was acknowledged with only one of three replicas")
+		}
+		leader.stop()
+	})
 }
 
 func TestPickTransfereeWithSpace(t *testing.T) {
@@ -152,43 +158,47 @@ func (m *messages) Handle(_ context.Context, r slog.Record) error {
 
 // A sole voter cannot transfer leadership. It stays leader on a full disk and rejects entries.
 func TestSoleVoterStaysLeaderOnFullDisk(t *testing.T) {
-	free, change := smallDisks(1)
-	f := newFleet(t, 1, change)
-	f.put("a", "1")
-	s := f.active()
-	free[0].Store(full)
-	for range 3 {
-		if err := s.append(t.Context(), "a", "2"); err == nil {
-			t.Fatal("taken")
+	memnet.Test(t, func(t *testing.T) {
+		free, change := smallDisks(1)
+		f := newFleet(t, 1, change)
+		f.put("a", "1")
+		s := f.active()
+		free[0].Store(full)
+		for range 3 {
+			if err := s.append(t.Context(), "a", "2"); err == nil {
+				t.Fatal("taken")
+			}
+			f.active() // again
+			if !s.n.Full() {
+				t.Error("the store reports free space")
+			}
 		}
-		f.active() // again
-		if !s.n.Full() {
-			t.Error("the store reports free space")
+		free[0].Store(roomy)
+		f.put("a", "3")
+		if s.n.Full() {
+			t.Error("the store reports no free space")
 		}
-	}
-	free[0].Store(roomy)
-	f.put("a", "3")
-	if s.n.Full() {
-		t.Error("the store reports no free space")
-	}
+	})
 }
 
 // A restart needs only the reserve, so a voter with a full disk can still be elected and serve reads.
 func TestVoterRestartsOnFullDisk(t *testing.T) {
-	free, change := smallDisks(1)
-	f := newFleet(t, 1, change)
-	f.put("a", "1")
-	old := f.active()
-	old.stop()
-	f.add(old.dir, func(_ int, c *Config) {
-		change(0, c)
-		free[0].Store(full)
+	memnet.Test(t, func(t *testing.T) {
+		free, change := smallDisks(1)
+		f := newFleet(t, 1, change)
+		f.put("a", "1")
+		old := f.active()
+		old.stop()
+		f.add(old.dir, func(_ int, c *Config) {
+			change(0, c)
+			free[0].Store(full)
+		})
+		if got := f.active().value("a"); got != "1" {
+			t.Errorf("a = %q after the restart, want 1", got)
+		}
+		free[0].Store(roomy)
+		f.put("a", "2")
 	})
-	if got := f.active().value("a"); got != "1" {
-		t.Errorf("a = %q after the restart, want 1", got)
-	}
-	free[0].Store(roomy)
-	f.put("a", "2")
 }
 
 // Close does not wait for space. The database keeps running until the process exits, so the directory must not be

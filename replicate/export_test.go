@@ -1,16 +1,6 @@
 package replicate
 
-import (
-	"context"
-	"net"
-
-	"github.com/hashicorp/raft"
-)
-
-// DialBy overrides how the node dials peer ports.
-func (c *ClusterConfig) DialBy(dial func(ctx context.Context, network, addr string) (net.Conn, error)) {
-	c.hooks.dial = dial
-}
+import "github.com/hashicorp/raft"
 
 // TransferLeadership transfers the leadership of term to a voter, as the role manager does.
 func (n *Node) TransferLeadership(term uint64, to string) error {

@@ -46,7 +46,7 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 	t.Cleanup(func() { _, _ = metrics.NewGlobal(config, &metrics.BlackholeSink{}) }) // other tests use fake clocks
 	f := &fleet{T: t}
 	for range 3 {
-		f.add("", func(_ int, c *Config) { c.Cluster.Name, c.Cluster.hooks = "crowd", testHooks{} })
+		f.add("", func(_ int, c *Config) { c.Cluster.Name = "crowd" })
 	}
 	f.awaitRoles(3, 0, 0)
 	known := f.all[0].n.GossipAddr()

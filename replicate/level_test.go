@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
@@ -50,15 +51,17 @@ func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
 
 func TestTheLevelRisesWhenTheLastOlderSidecarHasLeft(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.Level = min(i, 1) })
-	all := func(level int) func() bool {
-		return func() bool {
-			return !slices.ContainsFunc(f.all, func(s *sidecar) bool { return !s.ended() && s.n.Level() != level })
+	memnet.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.Level = min(i, 1) })
+		all := func(level int) func() bool {
+			return func() bool {
+				return !slices.ContainsFunc(f.all, func(s *sidecar) bool { return !s.ended() && s.n.Level() != level })
+			}
 		}
-	}
-	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	wait.For(t, "level 0", all(0))
-	f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.Level = 1 })
-	f.stopped(f.all[0], true)
-	wait.For(t, "level 1", all(1))
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		wait.For(t, "level 0", all(0))
+		f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.Level = 1 })
+		f.stopped(f.all[0], true)
+		wait.For(t, "level 1", all(1))
+	})
 }

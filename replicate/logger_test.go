@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
@@ -40,32 +41,36 @@ func reservePorts(t *testing.T, c *Config) {
 
 func TestSidecarsThatLeaveCauseNoWarnings(t *testing.T) {
 	t.Parallel()
-	f, warnings := newWarningFleet(t)
-	f.stopped(f.active(), true)
-	f.add(t.TempDir(), func(_ int, c *Config) {
-		c.Logger, c.RaftTimeout = f.all[0].config.Logger, 2*time.Second
-		reservePorts(t, c)
-	})
-	f.awaitRoles(3, 0, 0)
-	f.put("k", "v")
-	var stopping sync.WaitGroup
-	for _, s := range f.all {
-		if !s.ended() {
-			stopping.Go(func() { f.stopped(s, true) })
+	memnet.Test(t, func(t *testing.T) {
+		f, warnings := newWarningFleet(t)
+		f.stopped(f.active(), true)
+		f.add(t.TempDir(), func(_ int, c *Config) {
+			c.Logger, c.RaftTimeout = f.all[0].config.Logger, 2*time.Second
+			reservePorts(t, c)
+		})
+		f.awaitRoles(3, 0, 0)
+		f.put("k", "v")
+		var stopping sync.WaitGroup
+		for _, s := range f.all {
+			if !s.ended() {
+				stopping.Go(func() { f.stopped(s, true) })
+			}
 		}
-	}
-	stopping.Wait()
-	if got := warnings(); got != "" {
-		t.Error(got)
-	}
+		stopping.Wait()
+		if got := warnings(); got != "" {
+			t.Error(got)
+		}
+	})
 }
 
 func TestAVoterThatCrashesCausesAWarning(t *testing.T) {
 	t.Parallel()
-	f, warnings := newWarningFleet(t)
-	victim := f.all[2]
-	f.stopped(victim, false)
-	wait.For(t, "warning about the voter", func() bool { return strings.Contains(warnings(), victim.n.ID()) })
+	memnet.Test(t, func(t *testing.T) {
+		f, warnings := newWarningFleet(t)
+		victim := f.all[2]
+		f.stopped(victim, false)
+		wait.For(t, "warning about the voter", func() bool { return strings.Contains(warnings(), victim.n.ID()) })
+	})
 }
 
 func TestOnlyLocalRaftErrorsAreLogged(t *testing.T) {

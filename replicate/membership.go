@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
@@ -59,7 +60,7 @@ type membership struct {
 	opened        chan struct{} // closed once the fields above are set; peers may connect earlier
 	created       atomic.Bool   // this node has bootstrapped its cluster since it was opened
 
-	raftMu sync.Mutex // held while starting or stopping a replica
+	raftMu slowlock.Mutex // held while starting or stopping a replica
 	stream *raftStream
 
 	mu            sync.Mutex
@@ -103,7 +104,7 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		delete(handlers, peer.KindRaft)
 	}
 	m.port, err = peer.Open(peer.Config{
-		Bind: c.Peer, Dial: c.hooks.dial, Identity: m.identity, Resolve: m.resolve, Handlers: handlers,
+		Bind: c.Peer, Net: c.Net, Identity: m.identity, Resolve: m.resolve, Handlers: handlers,
 		Security: c.Security.peerSecurity(), Logger: n.log, Metrics: n.config.Metrics, HasMemberAt: m.hasMemberAt,
 	})
 	if err != nil {
@@ -129,9 +130,6 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		return err
 	}
 	m.bootstrap.bootstrapNode = string(bootstrapNode)
-	if c.hooks.bootstrapTiming != nil {
-		m.bootstrap.timing = *c.hooks.bootstrapTiming
-	}
 	m.workers.Go(m.followGossip)
 	m.workers.Go(m.publishTagsLoop)
 	if fresh || removed {
@@ -355,10 +353,6 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 	m.stopReconcile, m.reconcileDone = stop, done
 	m.mu.Unlock()
 	m.pushConfiguration(term)
-	timing := defaultRoleTiming
-	if m.config.hooks.roleTiming != nil {
-		timing = *m.config.hooks.roleTiming
-	}
 	r.workers.Go(func() { // raft must keep running until a pending change has its result
 		defer close(done)
 		if previousDone != nil {
@@ -367,7 +361,7 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 		newRoleManager(roleManagerConfig{
 			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{promotingRaft{r.raft}, r, term, m.isStaying},
 			configuration: m.committedConfiguration, members: m.gossip.Members, membersChanged: m.gossip.Changed,
-			progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: timing,
+			progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: defaultRoleTiming,
 		}).reconcileRoles(ctx)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -375,81 +376,87 @@ func expectCloseToTimeOut(t *testing.T, n *Node, step string) {
 // The disk recovers later, so that its data can be checked.
 func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	t.Parallel()
-	disk := new(chaosDisk)
-	f := newFleet(t, 1, func(_ int, c *Config) {
-		c.Cluster.hooks.closeDeadline = make(chan time.Time)
-		c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, disk} }
-	})
-	f.put("key", "value")
-	s := f.active()
-	disk.set(0, true)
-	outcome := make(chan error, 1)
-	go func() { outcome <- s.append(context.Background(), "another", "value") }()
-	wait.For(t, "write that hangs", func() bool { return s.n.runningReplica.Load().transport.log.writeStart.Load() != 0 })
-	expectCloseToTimeOut(t, s.n, "pending raft log writes")
-	if !s.n.Abandoned() {
-		t.Error("a stuck node is reported as closed")
-	}
-	if err := <-outcome; !errors.Is(err, errUnknown) {
-		t.Fatalf("an entry that was not written has the outcome %v", err)
-	}
-	disk.set(0, false)
-	c := testConfig(s.dir)
-	wait.For(t, "directory that is free again", func() bool {
-		n, err := Open(c)
-		if err != nil {
-			return false
+	memnet.Test(t, func(t *testing.T) {
+		disk := new(chaosDisk)
+		f := newFleet(t, 1, func(_ int, c *Config) {
+			c.Cluster.hooks.closeDeadline = make(chan time.Time)
+			c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, disk} }
+		})
+		f.put("key", "value")
+		s := f.active()
+		disk.set(0, true)
+		outcome := make(chan error, 1)
+		go func() { outcome <- s.append(context.Background(), "another", "value") }()
+		wait.For(t, "write that hangs", func() bool { return s.n.runningReplica.Load().transport.log.writeStart.Load() != 0 })
+		expectCloseToTimeOut(t, s.n, "pending raft log writes")
+		if !s.n.Abandoned() {
+			t.Error("a stuck node is reported as closed")
 		}
-		return n.Close() == nil
+		if err := <-outcome; !errors.Is(err, errUnknown) {
+			t.Fatalf("an entry that was not written has the outcome %v", err)
+		}
+		disk.set(0, false)
+		c := testConfig(s.dir)
+		wait.For(t, "directory that is free again", func() bool {
+			n, err := Open(c)
+			if err != nil {
+				return false
+			}
+			return n.Close() == nil
+		})
+		f.all = nil
+		f.add(s.dir, nil)
+		if got := f.active().value("key"); got != "value" {
+			t.Fatalf("key is %q", got)
+		}
 	})
-	f.all = nil
-	f.add(s.dir, nil)
-	if got := f.active().value("key"); got != "value" {
-		t.Fatalf("key is %q", got)
-	}
 }
 
 // Raft never reports the result of a change that is still on its way to the fsm when raft shuts down. Close must not wait
 // for that result. Raft drops the change only in some runs, so the test has several rounds.
 func TestCloseDuringRoleChange(t *testing.T) {
 	t.Parallel()
-	for range 4 {
-		f := newFleet(t, 1, nil)
-		leader := f.active()
-		r, resume := leader.n.runningReplica.Load(), make(chan struct{})
-		r.fsm.sendEvent = func(Event) bool { <-resume; return true }
-		r.raft.Apply(new(Entry).encode(), 0) // blocks the fsm; no worker of the replica waits for this entry
-		f.add(t.TempDir(), nil)
-		wait.For(t, "standby's addition to be committed", func() bool {
-			return len(r.transport.configuration().Servers) == 2 && r.raft.AppliedIndex() == r.raft.LastIndex()
-		})
-		time.AfterFunc(200*time.Millisecond, func() { close(resume) })
-		leader.stop() // fails the test if Close times out
-	}
+	memnet.Test(t, func(t *testing.T) {
+		for range 4 {
+			f := newFleet(t, 1, nil)
+			leader := f.active()
+			r, resume := leader.n.runningReplica.Load(), make(chan struct{})
+			r.fsm.sendEvent = func(Event) bool { <-resume; return true }
+			r.raft.Apply(new(Entry).encode(), 0) // blocks the fsm; no worker of the replica waits for this entry
+			f.add(t.TempDir(), nil)
+			wait.For(t, "standby's addition to be committed", func() bool {
+				return len(r.transport.configuration().Servers) == 2 && r.raft.AppliedIndex() == r.raft.LastIndex()
+			})
+			time.AfterFunc(200*time.Millisecond, func() { close(resume) })
+			leader.stop() // fails the test if Close times out
+		}
+	})
 }
 
 // The error names the step that actually hangs. Here the disk is fine.
 func TestCloseErrorNamesStuckStep(t *testing.T) {
 	t.Parallel()
-	var log syncbuf.Buffer
-	f := newFleet(t, 1, func(_ int, c *Config) {
-		c.Cluster.hooks.closeDeadline = make(chan time.Time)
-		c.Logger = logTo(&log)
-	})
-	n := f.active().n
-	over := make(chan struct{})
-	n.membership.workers.Go(func() { <-over })
-	const step = "gossip and raft configuration watchers"
-	expectCloseToTimeOut(t, n, step)
-	if strings.Count(log.String(), step) != 1 {
-		t.Errorf("logged:\n%s", log.String())
-	}
-	close(over)
-	wait.For(t, "directory that is free again", func() bool {
-		n, err := Open(testConfig(f.all[0].dir))
-		if err != nil {
-			return false
+	memnet.Test(t, func(t *testing.T) {
+		var log syncbuf.Buffer
+		f := newFleet(t, 1, func(_ int, c *Config) {
+			c.Cluster.hooks.closeDeadline = make(chan time.Time)
+			c.Logger = logTo(&log)
+		})
+		n := f.active().n
+		over := make(chan struct{})
+		n.membership.workers.Go(func() { <-over })
+		const step = "gossip and raft configuration watchers"
+		expectCloseToTimeOut(t, n, step)
+		if strings.Count(log.String(), step) != 1 {
+			t.Errorf("logged:\n%s", log.String())
 		}
-		return n.Close() == nil
+		close(over)
+		wait.For(t, "directory that is free again", func() bool {
+			n, err := Open(testConfig(f.all[0].dir))
+			if err != nil {
+				return false
+			}
+			return n.Close() == nil
+		})
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -29,7 +30,7 @@ type statusPeer struct {
 
 // statusNet creates statusPeers.
 type statusNet struct {
-	peertest.Network
+	*memnet.Host
 	peertest.Directory
 	t     *testing.T
 	peers int
@@ -40,7 +41,7 @@ func (n *statusNet) open(changes ...func(*peer.Config, *peer.Identity)) *statusP
 	n.peers++
 	p := &statusPeer{}
 	p.testPeer = openTestPeer(n.t, &n.Directory, func(c *peer.Config, id *peer.Identity) {
-		c.Bind, c.Listen, c.Dial = fmt.Sprintf("127.0.0.1:%d", 7000+n.peers), n.Listen, n.Dial
+		c.Bind, c.Net = fmt.Sprintf("127.0.0.1:%d", 7000+n.peers), n.Net()
 		for _, change := range changes {
 			change(c, id)
 		}
@@ -66,7 +67,7 @@ func (p *statusPeer) wantActive(term uint64, node string) {
 
 func inStatusNet(t *testing.T, test func(*testing.T, *statusNet)) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &statusNet{t: t}
+		n := &statusNet{Host: memnet.New().AddHost(), t: t}
 		test(t, n)
 	})
 }
@@ -288,11 +289,11 @@ func TestIdleStreamsCarryOnlyHeartbeats(t *testing.T) {
 		}
 		var sent, dialled atomic.Int64
 		f := n.open(func(c *peer.Config, _ *peer.Identity) {
-			c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			c.Net = memnet.Hooks{Host: n.Host, Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 				dialled.Add(1)
-				conn, err := n.Dial(ctx, network, addr)
+				conn, err := n.DialContext(ctx, network, addr)
 				return countedConn{conn, &sent}, err
-			}
+			}}.Net()
 		})
 		defer f.stop()
 		f.setVoters(voters)

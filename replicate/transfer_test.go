@@ -15,6 +15,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -40,6 +41,17 @@ func (anyTopic) TopicName([16]byte) (string, bool)                  { return "",
 func (anyTopic) Fresh(string, time.Duration) bool                   { return true }
 func (anyTopic) IsHidden(string, [16]byte) bool                     { return false }
 func (anyTopic) Refresh(_ []string, _ [][16]byte, done func(error)) { done(nil) }
+
+// lossyStack is this machine's network, with a lossyConn for each dial.
+type lossyStack struct {
+	hostnet.Host
+	lost *atomic.Int64
+}
+
+func (s lossyStack) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := s.Connect(ctx, network, addr)
+	return lossyConn{conn, s.lost}, err
+}
 
 // lossyConn drops TimeoutNow requests on demand.
 type lossyConn struct {
@@ -67,10 +79,7 @@ func startCoordinatorNode(t *testing.T, lost *atomic.Int64, join ...string) *coo
 	}
 	name := fmt.Sprint(t.Name(), "-", os.Getpid()) // another process may reuse these ports
 	c.Cluster = &replicate.ClusterConfig{Name: name, Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, Join: join}
-	c.Cluster.DialBy(func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-		return lossyConn{conn, lost}, err
-	})
+	c.Cluster.Net = hostnet.On(lossyStack{lost: lost})
 	n, err := replicate.Open(c)
 	if err != nil {
 		t.Fatal(err)

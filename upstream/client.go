@@ -50,7 +50,7 @@ type Config struct {
 	Security *auth.Config // TLS and SASL settings; nil for plaintext without a login
 	// Identify probes an address after a failure whose error does not name a cause. It may be nil.
 	Identify func(ctx context.Context, addr string) Diagnosis
-	// Dialer opens connections. If it is nil, dns.Dial is used.
+	// Dialer opens connections. If it is nil, dns.System.Dial is used.
 	Dialer auth.DialFunc
 	// WriteDeadline, if set, returns until when [Client.Request] may delete offsets, or commit them without a
 	// member id. The first such request after that time calls it again, and is sent unless it returns an error.
@@ -123,7 +123,7 @@ func New(c Config) (*Client, error) {
 	}
 	dialer := c.Dialer
 	if dialer == nil {
-		dialer = dns.Dial
+		dialer = dns.System.Dial
 	}
 	bounded := func(ctx context.Context, network, host string) (net.Conn, error) {
 		ctx, cancel := dns.WithTimeout(ctx, dialTimeout)

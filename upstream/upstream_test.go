@@ -15,19 +15,19 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
-
-	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
 // fixture is a fake cluster in a synctest bubble and a Client for it. It records the client's requests and log.
 type fixture struct {
 	t       *testing.T
-	network kfake.VirtualNetwork
+	network *memnet.Host
 	kafka   *kfake.Cluster
 	client  *upstream.Client
 	ended   chan struct{}
@@ -51,7 +51,7 @@ func (w *fixture) takeRequests() []*kmsg.MetadataRequest {
 func runFixture(t *testing.T, dial func(context.Context, string, string) (net.Conn, error), seeds []string, test func(*fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &fixture{t: t, ended: make(chan struct{})}
+		w := &fixture{t: t, network: memnet.New().AddHost(), ended: make(chan struct{})}
 		if dial == nil {
 			dial = w.network.DialContext
 		}

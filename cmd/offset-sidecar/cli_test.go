@@ -3,156 +3,30 @@ package main
 import (
 	"fmt"
 	"net"
-	"os"
 	"regexp"
-	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
-	"github.com/offset-sidecar/offset-sidecar/internal/wait"
-	"github.com/urfave/cli/v2"
 )
 
-// invocation is one in-process run of the program.
-type invocation struct {
-	stdout, stderr syncbuf.Buffer
-	signals        chan os.Signal
-	ready          chan *daemon.Sidecar
-	code           chan int
-	once           sync.Once
-	exited         bool
+var program sidecartest.Program = func(p *subcommand.Program, process daemon.Process) {
+	p.Version = versionText()
+	p.Subcommands = (&launcher{process}).commands
 }
 
-// baseEnv returns the environment that every invocation starts from. Commands that contact a sidecar get port 0 in
-// place of the default addresses, so that they cannot reach one that happens to run on this machine.
-func baseEnv(t *testing.T, args []string) map[string]string {
-	vars := map[string]string{"HOME": t.TempDir()}
-	if len(args) > 0 && slices.Contains([]string{"run", "dev", "config", "manifest"}, args[0]) {
-		return vars // they contact no sidecar, and their tests check the defaults
-	}
-	for _, name := range []string{"OFFSET_SIDECAR_LISTEN", "OFFSET_SIDECAR_HTTP", "OFFSET_SIDECAR_ADMIN"} {
-		vars[name] = "127.0.0.1:0"
-	}
-	return vars
-}
-
-// parsing is locked while an invocation parses its arguments, because the CLI library writes to global flag definitions.
-var parsing sync.Mutex
-
-// start calls the program with an environment that holds only baseEnv and env ("NAME=value").
-func start(t *testing.T, env []string, args ...string) *invocation {
-	t.Helper()
-	i := &invocation{signals: make(chan os.Signal, 2), ready: make(chan *daemon.Sidecar, 1), code: make(chan int, 1)}
-	vars := baseEnv(t, args)
-	for _, e := range env {
-		name, value, _ := strings.Cut(e, "=")
-		vars[name] = value
-	}
-	l := &launcher{daemon.Process{
-		Signals: i.signals,
-		Exit:    func(code int) { i.code <- code },
-		OnReady: func(s *daemon.Sidecar) { i.ready <- s },
-	}}
-	lock, unlock := sync.OnceFunc(parsing.Lock), sync.OnceFunc(parsing.Unlock)
-	commands := func(p *subcommand.Program) []*cli.Command {
-		defer lock() // parsing comes next
-		return l.commands(p)
-	}
-	lookup := func(name string) (string, bool) {
-		// A subcommand checks TZ as soon as its arguments are parsed. Only two use the definitions after that.
-		if name == "TZ" && args[0] != "help" && args[0] != "completion" {
-			unlock()
-		}
-		v, ok := vars[name]
-		return v, ok
-	}
-	p := &subcommand.Program{
-		Version: versionText(), Subcommands: commands, Stdout: &i.stdout, Stderr: &i.stderr, Signals: i.signals,
-		Lookup:  lookup,
-		Environ: func() []string { return env },
-	}
-	go func() {
-		defer unlock()
-		i.code <- p.Run(append([]string{"offset-sidecar"}, args...))
-	}()
-	return i
-}
-
-// call runs the program until it exits.
-func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr string) {
-	t.Helper()
-	i := start(t, env, args...)
-	code = i.wait(t)
-	return code, i.stdout.String(), i.stderr.String()
-}
-
-// expectError runs the program and checks that it exits with wantCode and writes want to stderr.
-func expectError(t *testing.T, env []string, wantCode int, want string, args ...string) {
-	t.Helper()
-	if code, _, stderr := call(t, env, args...); code != wantCode || !strings.Contains(stderr, want) {
-		t.Errorf("%v: got exit code %d and %q, want %d and %q", args, code, stderr, wantCode, want)
-	}
-}
-
-func (i *invocation) wait(t *testing.T) int {
-	t.Helper()
-	select {
-	case code := <-i.code:
-		return code
-	case <-time.After(wait.Timeout):
-		t.Fatalf("still running\n%s%s", i.stdout.String(), i.stderr.String())
-		return -1
-	}
-}
-
-// sidecar waits until the sidecar is ready, and stops it when the test ends.
-func (i *invocation) sidecar(t *testing.T) *daemon.Sidecar {
-	t.Helper()
-	select {
-	case s := <-i.ready:
-		t.Cleanup(func() { i.stop(t) })
-		return s
-	case code := <-i.code:
-		t.Fatalf("exited with %d before it was ready\n%s", code, i.stderr.String())
-	case <-time.After(wait.Timeout):
-		t.Fatalf("not ready\n%s", i.stderr.String())
-	}
-	return nil
-}
-
-// terminate sends SIGTERM, once.
-func (i *invocation) terminate() {
-	i.once.Do(func() { i.signals <- syscall.SIGTERM })
-}
-
-// stop sends SIGTERM and waits for a clean exit.
-func (i *invocation) stop(t *testing.T) {
-	t.Helper()
-	if i.terminate(); i.exited {
-		return
-	}
-	i.exited = true
-	if code := i.wait(t); code != 0 {
-		t.Errorf("exit code %d\n%s", code, i.stderr.String())
-	}
-}
-
-// ephemeral returns args plus flags that avoid port conflicts with other tests.
-func ephemeral(args ...string) []string {
-	if args[0] == "run" {
-		args = append(args, "--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0")
-	}
-	return append(args, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--admin", "127.0.0.1:0")
-}
+var (
+	start       = program.Start
+	call        = program.Call
+	expectError = program.ExpectError
+	run         = program.Run
+	ephemeral   = sidecartest.Ephemeral
+)
 
 // A sidecar on the developer's machine must neither affect the tests nor be affected by them.
 func TestCommandsUnderTestAvoidTheDefaultAddresses(t *testing.T) {

@@ -20,14 +20,14 @@ func standaloneArgs(t *testing.T, more ...string) []string {
 
 func TestChildStartsWhenReadyAndSetsExitCode(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `echo "at $KAFKA_BOOTSTRAP_SERVERS"; exit 3`)...)
-	addr := (<-i.ready).Addr()
-	if code := i.wait(t); code != 3 {
+	addr := i.AwaitReady(t).Addr()
+	if code := i.Wait(t); code != 3 {
 		t.Errorf("exit code %d", code)
 	}
-	if out := i.stdout.String(); out != "at "+addr+"\n" {
+	if out := i.Stdout.String(); out != "at "+addr+"\n" {
 		t.Errorf("the sidecar listens on %s, but the child printed %q", addr, out)
 	}
-	if log := i.stderr.String(); !strings.Contains(log, `"msg":"stopped"`) {
+	if log := i.Stderr.String(); !strings.Contains(log, `"msg":"stopped"`) {
 		t.Errorf("the sidecar did not shut down cleanly\n%s", log)
 	}
 }
@@ -71,33 +71,33 @@ func TestChildStartFailureStopsSidecar(t *testing.T) {
 
 func TestChildIsSignaledAndAwaited(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo signaled; exit 0' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	wait.For(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
-	i.terminate()
-	if code := i.wait(t); code != 0 || i.stdout.String() != "runs\nsignaled\n" {
-		t.Errorf("exit code %d, output %q\n%s", code, i.stdout.String(), i.stderr.String())
+	wait.For(t, "the child starts", func() bool { return i.Stdout.String() == "runs\n" })
+	i.Terminate()
+	if code := i.Wait(t); code != 0 || i.Stdout.String() != "runs\nsignaled\n" {
+		t.Errorf("exit code %d, output %q\n%s", code, i.Stdout.String(), i.Stderr.String())
 	}
 }
 
 func TestChildIgnoringSignalIsKilledAfterMaxDrain(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--max-drain", "50ms", "--", "sh", "-c", `trap '' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	wait.For(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
-	i.terminate()
-	if code, log := i.wait(t), i.stderr.String(); code != 128+int(syscall.SIGKILL) || strings.Count(log, "command did not exit") != 1 {
+	wait.For(t, "the child starts", func() bool { return i.Stdout.String() == "runs\n" })
+	i.Terminate()
+	if code, log := i.Wait(t), i.Stderr.String(); code != 128+int(syscall.SIGKILL) || strings.Count(log, "command did not exit") != 1 {
 		t.Errorf("exit code %d\n%s", code, log)
 	}
 }
 
 func TestSecondSignalKillsChild(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo signaled' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	wait.For(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
-	i.terminate()
-	wait.For(t, "the first signal", func() bool { return i.stdout.String() == "runs\nsignaled\n" })
+	wait.For(t, "the child starts", func() bool { return i.Stdout.String() == "runs\n" })
+	i.Terminate()
+	wait.For(t, "the first signal", func() bool { return i.Stdout.String() == "runs\nsignaled\n" })
 	time.Sleep(daemon.DuplicateSignalWindow)
-	i.signals <- syscall.SIGTERM
-	if code := i.wait(t); code != exit.Failed {
+	i.Signals <- syscall.SIGTERM
+	if code := i.Wait(t); code != exit.Failed {
 		t.Errorf("exit code %d", code)
 	}
-	if code := i.wait(t); code != 128+int(syscall.SIGKILL) { // Exit is stubbed, so wait for Run to return
+	if code := i.Wait(t); code != 128+int(syscall.SIGKILL) { // Exit is stubbed, so wait for Run to return
 		t.Errorf("exit code %d", code)
 	}
 }

@@ -20,8 +20,8 @@ func TestUnknownVariablesAreReported(t *testing.T) {
 	i := start(t, []string{"OFFSET_SIDECAR_UPSTREEM=a:1", "OFFSET_SIDECAR_LOG_LEVEL=info",
 		"OFFSET_SIDECAR_SERVICE_HOST=10.0.0.1", "OFFSET_SIDECAR_PORT=tcp://10.0.0.1:1",
 		"OFFSET_SIDECAR_PORT_19092_TCP_ADDR=10.0.0.1", "OFFSET_SIDECAR_SERVICE_PORT_KAFKA=1"}, standaloneArgs(t)...)
-	i.sidecar(t)
-	if log := i.stderr.String(); strings.Count(log, "unknown environment variables") != 1 ||
+	i.Sidecar(t)
+	if log := i.Stderr.String(); strings.Count(log, "unknown environment variables") != 1 ||
 		!strings.Contains(log, `"names":"OFFSET_SIDECAR_UPSTREEM"`) {
 		t.Error(log)
 	}

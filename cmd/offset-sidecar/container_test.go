@@ -34,7 +34,7 @@ func TestImageHealthCheckWorksWithAnyHTTPSetting(t *testing.T) {
 			if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.Usage || !strings.Contains(stderr, "--http") {
 				t.Errorf("before startup: %d %s", code, stderr)
 			}
-			s := start(t, env, args...).sidecar(t)
+			s := start(t, env, args...).Sidecar(t)
 			if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.OK {
 				t.Errorf("%d %s", code, stderr)
 			}
@@ -58,7 +58,7 @@ func TestImageHealthCheckIgnoresOtherSidecars(t *testing.T) {
 	if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.OK {
 		t.Errorf("container without a sidecar: %d %s", code, stderr)
 	}
-	if err := start(t, env, standaloneArgs(t)...).sidecar(t).Leave(); err != nil {
+	if err := start(t, env, standaloneArgs(t)...).Sidecar(t).Leave(); err != nil {
 		t.Error(err)
 	}
 	if code, _, _ := call(t, env, "wait", "--timeout", "0s"); code != exit.Failed {
@@ -70,7 +70,7 @@ func TestImageHealthCheckIgnoresOtherSidecars(t *testing.T) {
 }
 
 func TestContainerDefaultsToRun(t *testing.T) {
-	start(t, imageEnv(t), standaloneArgs(t)[1:]...).sidecar(t)
+	start(t, imageEnv(t), standaloneArgs(t)[1:]...).Sidecar(t)
 	if code, _, stderr := call(t, nil, standaloneArgs(t)[1:]...); code != exit.Usage {
 		t.Errorf("outside the image: %d %s", code, stderr)
 	}

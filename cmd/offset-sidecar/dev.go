@@ -35,7 +35,7 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 		kafkaDir = filepath.Join(config.DataDir, "kafka")
 		config.DataDir = filepath.Join(config.DataDir, "offsets")
 	}
-	kafka, err := devkafka.Start("127.0.0.1:0", kafkaDir, devkafka.DataLimit, logger)
+	kafka, err := devkafka.Start(c.Net, "127.0.0.1:0", kafkaDir, devkafka.DataLimit, logger)
 	if err != nil {
 		return err
 	}

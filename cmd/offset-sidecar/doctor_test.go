@@ -82,13 +82,13 @@ func TestDoctorUsesSettingsOfRunningSidecar(t *testing.T) {
 	if !strings.Contains(out, "belongs to cluster orders, not billing") || strings.Contains(out, "taken from") {
 		t.Errorf("%s%s", out, stderr)
 	}
-	if log := other.stderr.String(); strings.Contains(log, "gossip message rejected") {
+	if log := other.Stderr.String(); strings.Contains(log, "gossip message rejected") {
 		t.Errorf("a peer logged doctor's probe as unauthenticated: %s", log)
 	}
 }
 
 func TestDoctorPassesForDev(t *testing.T) {
-	s := start(t, nil, ephemeral("dev")...).sidecar(t)
+	s := start(t, nil, ephemeral("dev")...).Sidecar(t)
 	if code, out, stderr := call(t, nil, "doctor", "--admin", s.Status().Admin); code != 0 || !strings.Contains(out, "runs in dev mode") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}

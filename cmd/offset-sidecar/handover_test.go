@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -75,19 +76,19 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 	}
 
 	// adopt waits for the direct consumer until the migration is canceled or a single signal interrupts the command.
-	for want, end := range map[string]func(*invocation){
-		"group busy: the migration was canceled": func(*invocation) {
+	for want, end := range map[string]func(*sidecartest.Invocation){
+		"group busy: the migration was canceled": func(*sidecartest.Invocation) {
 			expectOutput("busy: owned by the upstream cluster\n", "handover", "busy", "--execute")
 		},
-		"the migration continues in the background": func(i *invocation) { i.signals <- syscall.SIGINT },
+		"the migration continues in the background": func(i *sidecartest.Invocation) { i.Signals <- syscall.SIGINT },
 	} {
 		adopting := start(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "adopt", "busy", "--execute")
 		wait.For(t, "the migration starts", func() bool {
-			return strings.Contains(adopting.stdout.String(), "busy: migrating to the sidecars")
+			return strings.Contains(adopting.Stdout.String(), "busy: migrating to the sidecars")
 		})
 		end(adopting)
-		if code := adopting.wait(t); code != exit.Failed || !strings.Contains(adopting.stderr.String(), want) {
-			t.Errorf("%d %s", code, adopting.stderr.String())
+		if code := adopting.Wait(t); code != exit.Failed || !strings.Contains(adopting.Stderr.String(), want) {
+			t.Errorf("%d %s", code, adopting.Stderr.String())
 		}
 	}
 

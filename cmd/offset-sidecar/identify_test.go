@@ -10,7 +10,7 @@ import (
 
 // A sidecar's ports are adjacent and easy to confuse.
 func TestWrongPortIsIdentified(t *testing.T) {
-	s := start(t, nil, ephemeral("dev")...).sidecar(t)
+	s := start(t, nil, ephemeral("dev")...).Sidecar(t)
 	listen, health, admin := s.Addr(), s.Status().HTTP, s.Status().Admin
 	for args, want := range map[string]string{
 		"status --admin " + health:               "is a sidecar's --http",

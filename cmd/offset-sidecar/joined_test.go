@@ -52,7 +52,7 @@ func TestASidecarThatCannotJoinNamesTheCauseAndTheFix(t *testing.T) {
 				if code != 503 {
 					t.Fatalf("/readyz?joined returned %d", code)
 				}
-				return explains(detail) && slices.ContainsFunc(strings.Split(process.stderr.String(), "\n"), explains)
+				return explains(detail) && slices.ContainsFunc(strings.Split(process.Stderr.String(), "\n"), explains)
 			})
 			if code, failing := getHealth(t, s, "/readyz"); code != 200 || slices.Contains(failing, "joined") {
 				t.Errorf("/readyz: %d, failing %v", code, failing)
@@ -71,7 +71,7 @@ func TestAnOutageDoesNotMakeAJoinedSidecarUnready(t *testing.T) {
 	join := []string{"--cluster", "c", "--join", first.Status().Gossip}
 	process, second := run(t, dir, upstream, join...)
 	client := start(t, nil, append(ephemeral("run", "--upstream", strings.Join(upstream, ","), "--role", "client"),
-		join...)...).sidecar(t)
+		join...)...).Sidecar(t)
 	awaitJoined(t, second)
 	awaitJoined(t, client)
 
@@ -82,17 +82,17 @@ func TestAnOutageDoesNotMakeAJoinedSidecarUnready(t *testing.T) {
 	if code, detail := getJoined(t, client); code != 200 {
 		t.Errorf("during the outage: %d, %s", code, detail)
 	}
-	process.stop(t)
+	process.Stop(t)
 	process, second = run(t, dir, upstream, join...)
 	if code, detail := getJoined(t, second); code != 200 {
 		t.Errorf("after a restart: %d, %s", code, detail)
 	}
-	process.stop(t)
+	process.Stop(t)
 	process, second = run(t, dir, []string{cmdtest.ClosedAddr}, join...)
 	if code, _ := getJoined(t, second); code != 503 {
 		t.Errorf("with another --upstream: %d", code)
 	}
-	process.stop(t)
+	process.Stop(t)
 	_, second = run(t, dir, upstream, append(join, "--revision", "next")...)
 	if code, _ := getJoined(t, second); code != 503 {
 		t.Errorf("in a new revision: %d", code)

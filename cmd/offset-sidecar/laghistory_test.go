@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 )
 
 // The undo command that the dashboard shows can be pasted into a shell, whatever the group's name.
@@ -22,7 +23,7 @@ func TestDashboardUndoCommandWorksAsTyped(t *testing.T) {
 	for _, name := range []string{"orders", "it's $HOME; a \"group\"", "--execute"} {
 		commit(t, s.Addr(), "t", 5, name)
 		var history lag.History
-		body, err := admin.Fetch("http://" + s.Status().Admin + "/lag/?format=json&group=" + url.QueryEscape(name))
+		body, err := admin.Fetch(memnet.Net(t), "http://"+s.Status().Admin+"/lag/?format=json&group="+url.QueryEscape(name))
 		if err != nil {
 			t.Fatal(err)
 		}

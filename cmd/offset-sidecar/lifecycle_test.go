@@ -29,7 +29,7 @@ func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
 		t.Errorf("with no server: %d %s", code, stderr)
 	}
 	i := start(t, nil, standaloneArgs(t)...)
-	if code, _, stderr := call(t, nil, "wait", "--timeout", "0s", "--http", i.sidecar(t).Status().HTTP); code != exit.OK {
+	if code, _, stderr := call(t, nil, "wait", "--timeout", "0s", "--http", i.Sidecar(t).Status().HTTP); code != exit.OK {
 		t.Errorf("%d %s", code, stderr)
 	}
 }
@@ -37,7 +37,7 @@ func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
 // While a client is connected, the sidecar keeps serving it and shutdown waits.
 func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
 	i := start(t, nil, append(standaloneArgs(t), "--admin", loopback.Private())...)
-	s := i.sidecar(t)
+	s := i.Sidecar(t)
 	conn, err := net.Dial("tcp", s.Addr())
 	if err != nil {
 		t.Fatal(err)
@@ -45,17 +45,14 @@ func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
 	wait.For(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	shutdown := start(t, nil, "shutdown", "--admin", s.Status().Admin)
 	wait.For(t, "draining", func() bool { return s.Status().Draining })
-	select {
-	case code := <-shutdown.code:
-		t.Errorf("shutdown exited with %d while a client was connected", code)
-	default:
+	if !shutdown.IsRunning() {
+		t.Fatalf("shutdown exited with %d while a client was connected", shutdown.Wait(t))
 	}
 	conn.Close()
-	if code := shutdown.wait(t); code != exit.OK || shutdown.stdout.String() != "stopped\n" {
-		t.Errorf("%d %s%s", code, shutdown.stdout.String(), shutdown.stderr.String())
+	if code := shutdown.Wait(t); code != exit.OK || shutdown.Stdout.String() != "stopped\n" {
+		t.Errorf("%d %s%s", code, shutdown.Stdout.String(), shutdown.Stderr.String())
 	}
-	i.once.Do(func() {}) // no signal is needed
-	i.stop(t)
+	i.AwaitCleanExit(t) // without a signal
 	if code, _, stderr := call(t, nil, "shutdown", "--admin", s.Status().Admin); code != exit.Failed ||
 		!strings.Contains(stderr, "cannot reach a sidecar") {
 		t.Errorf("a second time: %d %s", code, stderr)
@@ -69,7 +66,7 @@ func TestQuitQuitQuitStopsSidecarOnlyIfEnabled(t *testing.T) {
 			args = append(args, "--quitquitquit")
 		}
 		i := start(t, nil, args...)
-		s := i.sidecar(t)
+		s := i.Sidecar(t)
 		resp, err := http.Post("http://"+s.Status().Admin+"/quitquitquit", "", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -79,15 +76,15 @@ func TestQuitQuitQuitStopsSidecarOnlyIfEnabled(t *testing.T) {
 			t.Errorf("allowed: %v, status %d", allowed, resp.StatusCode)
 		}
 		if allowed {
-			i.once.Do(func() {}) // no signal is needed
+			i.AwaitCleanExit(t) // without a signal
 		}
-		i.stop(t)
+		i.Stop(t)
 	}
 }
 
 func TestHandoverDistinguishesRoleFromGroups(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t)...)
-	s := i.sidecar(t)
+	s := i.Sidecar(t)
 	code, out, stderr := call(t, nil, "handover", "--admin", s.Status().Admin)
 	if code != exit.OK || !strings.Contains(out, "no other sidecar") || s.Status().Draining {
 		t.Errorf("without peers: %d %s%s", code, out, stderr)

@@ -1,11 +1,7 @@
 package main
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"os"
 	"strings"
 	"testing"
@@ -13,24 +9,14 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/internal/tlstest"
 )
 
 // selfSigned returns a certificate for name and its key, in PEM. It is valid for two hours from now plus offset.
 func selfSigned(t *testing.T, name string, offset time.Duration) (cert, key string) {
 	t.Helper()
-	public, private, _ := ed25519.GenerateKey(nil)
-	from := time.Now().Add(offset)
-	template := &x509.Certificate{DNSNames: []string{name}, NotBefore: from, NotAfter: from.Add(2 * time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
-		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8}))
+	c := tlstest.SelfSigned(t, "", tlstest.Hosts(name), tlstest.Valid(offset, offset+2*time.Hour))
+	return c.PEM(), c.KeyPEM()
 }
 
 func TestInvalidListenerCertificateIsAUsageError(t *testing.T) {
@@ -65,7 +51,7 @@ func TestListenerCertificateIsReloadedOnceItsKeyMatches(t *testing.T) {
 	certFile, keyFile := cmdtest.File(t, "tls.crt", cert), cmdtest.File(t, "tls.key", key)
 	i := start(t, nil, append(ephemeral("run", "--upstream", "127.0.0.1:1", "--data-dir", t.TempDir()),
 		"--listen-cert", certFile, "--listen-key", keyFile)...)
-	addr := i.sidecar(t).Addr()
+	addr := i.Sidecar(t).Addr()
 	replace := func(path, content, wantName string) {
 		t.Helper()
 		if err := os.Rename(cmdtest.File(t, "new", content), path); err != nil {
@@ -90,7 +76,7 @@ func TestListenerCertificateIsReloadedOnceItsKeyMatches(t *testing.T) {
 	for _, line := range []string{
 		"does not name the host", "cannot reload the listener certificate", "listener certificate reloaded",
 	} {
-		if log := i.stderr.String(); strings.Count(log, line) != 1 {
+		if log := i.Stderr.String(); strings.Count(log, line) != 1 {
 			t.Errorf("want %q once:\n%s", line, log)
 		}
 	}

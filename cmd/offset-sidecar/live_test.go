@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -39,9 +40,9 @@ func startLiveGroup(t *testing.T, options ...kgo.Opt) *liveGroup {
 	g := &liveGroup{t: t, upstream: kafka.Addrs()[0], sidecar: s.Addr()}
 	g.env = []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	g.restartSidecar = func() {
-		process.stop(t)
+		process.Stop(t)
 		args := ephemeral("run", "--upstream", g.upstream, "--data-dir", dir, "--upstream-offsets", "off")
-		start(t, nil, append(args, "--max-drain", "10ms", "--listen", g.sidecar)...).sidecar(t)
+		start(t, nil, append(args, "--max-drain", "10ms", "--listen", g.sidecar)...).Sidecar(t)
 	}
 	g.consumer = cmdtest.Client(t, s.Addr(), append(options, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"),
 		kgo.ClientID("worker-7"), kgo.HeartbeatInterval(50*time.Millisecond), kgo.FetchMaxWait(50*time.Millisecond),
@@ -76,24 +77,24 @@ func (g *liveGroup) expect(args string, wantCode int, patterns ...string) string
 	return g.expectExit(g.start(args), args, wantCode, patterns...)
 }
 
-func (g *liveGroup) start(args string) *invocation {
+func (g *liveGroup) start(args string) *sidecartest.Invocation {
 	return start(g.t, g.env, append([]string{"groups"}, strings.Fields(args)...)...)
 }
 
 // startSeek starts a seek and waits until the consumer has fetched the offset.
-func (g *liveGroup) startSeek(args string) *invocation {
+func (g *liveGroup) startSeek(args string) *sidecartest.Invocation {
 	g.t.Helper()
 	i := g.start("seek g --live --execute " + args)
 	wait.For(g.t, "the offset is fetched", func() bool {
-		return strings.Contains(i.stdout.String(), "fetched")
+		return strings.Contains(i.Stdout.String(), "fetched")
 	})
 	return i
 }
 
-func (g *liveGroup) expectExit(i *invocation, args string, wantCode int, patterns ...string) string {
+func (g *liveGroup) expectExit(i *sidecartest.Invocation, args string, wantCode int, patterns ...string) string {
 	g.t.Helper()
-	code := i.wait(g.t)
-	out := i.stdout.String() + i.stderr.String()
+	code := i.Wait(g.t)
+	out := i.Stdout.String() + i.Stderr.String()
 	g.t.Logf("%s:\n%s", args, out)
 	if code != wantCode {
 		g.t.Errorf("%s: got exit code %d, want %d", args, code, wantCode)
@@ -160,7 +161,7 @@ func TestLiveSeekReportsWhatDoesNotFollow(t *testing.T) {
 	})
 
 	seek := g.startSeek("--topic t:2 --to 1")
-	seek.terminate()
+	seek.Terminate()
 	g.expectExit(seek, "interrupted", exit.Failed, "does not cancel the seek")
 
 	seek = g.startSeek("--topic t:2 --to 2")

@@ -15,7 +15,7 @@ import (
 
 func TestStatusAndMembersCommands(t *testing.T) {
 	i := start(t, nil, ephemeral("dev")...)
-	s := i.sidecar(t)
+	s := i.Sidecar(t)
 	admin := s.Status().Admin
 	code, out, stderr := call(t, nil, "status", "--admin", admin)
 	if code != 0 || !strings.HasPrefix(out, "1 voter, in sync, active is this sidecar, "+status.ShortID(s.Status().NodeID)) || !strings.Contains(out, s.Addr()) {
@@ -42,7 +42,7 @@ func TestCommandsNameThePod(t *testing.T) {
 	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
 	args := ephemeral("run", "--upstream", kafka, "--data-dir", t.TempDir(), "--group-initial-rebalance-delay", "0s")
-	s := start(t, []string{"POD_NAME=orders-0"}, args...).sidecar(t)
+	s := start(t, []string{"POD_NAME=orders-0"}, args...).Sidecar(t)
 	cmdtest.Produce(t, s.Addr(), "t", 0, 1)
 	client := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
 	if err := client.PollFetches(t.Context()).Err(); err != nil {

@@ -61,7 +61,7 @@ func TestClientWithOwnLoginSkipsNoRecords(t *testing.T) {
 		"with-members": "the group has members in the upstream cluster",
 	} {
 		client := consume(s.Addr(), group)
-		i.awaitLog(t, why)
+		i.AwaitLog(t, why)
 		explain := awaitOutput(t, "tried to join and was rejected", "groups", "explain", "-v", group, "--admin", s.Status().Admin)
 		if member, _ := client.GroupMetadata(); member != "" || !strings.Contains(explain, why) || !strings.Contains(explain, "--upstream-config") {
 			t.Errorf("%s has the member %q, and is explained as:\n%s", group, member, explain)

@@ -71,7 +71,7 @@ func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 			exported += "released,a,0,3\nreleased,a,1,3\n"
 			i, s := run(t, dir, kafka.ListenAddrs(), "--max-drain", "2s")
 			commit(t, s.Addr(), "a", 3, "released")
-			i.stop(t)
+			i.Stop(t)
 			_, s = run(t, dir, kafka.ListenAddrs(), "--max-drain", "100ms")
 			commit(t, kafka.ListenAddrs()[0], "a", 5, used...) // imported offsets are checked upstream before a fetch
 			commit(t, s.Addr(), "b", 7, used...)

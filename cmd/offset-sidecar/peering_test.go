@@ -24,8 +24,8 @@ func TestTheSecondSidecarOnDefaultPortsRunsStandalone(t *testing.T) {
 	}
 	i := start(t, nil, "run", "--upstream", "127.0.0.1:1", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0",
 		"--http", "127.0.0.1:0", "--admin", "127.0.0.1:0")
-	i.sidecar(t)
-	if log := i.stderr.String(); !strings.Contains(log, "running without peers") || !strings.Contains(log, `"gossip":"off"`) {
+	i.Sidecar(t)
+	if log := i.Stderr.String(); !strings.Contains(log, "running without peers") || !strings.Contains(log, `"gossip":"off"`) {
 		t.Errorf("%s", log)
 	}
 }

@@ -14,7 +14,7 @@ func TestCommandsNameMembersByPod(t *testing.T) {
 	upstream := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
 	fillTopic(t, upstream, "t")
 	s := start(t, []string{"POD_NAME=orders-0"},
-		ephemeral("run", "--upstream", upstream, "--data-dir", t.TempDir(), "--upstream-offsets", "off")...).sidecar(t)
+		ephemeral("run", "--upstream", upstream, "--data-dir", t.TempDir(), "--upstream-offsets", "off")...).Sidecar(t)
 	commit(t, s.Addr(), "t", 5, "g")
 	cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t")).PollRecords(t.Context(), 1)
 	g := &liveGroup{t: t}

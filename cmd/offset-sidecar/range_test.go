@@ -18,7 +18,7 @@ func (g *liveGroup) expectRange(args string, wantCode int, want string, patterns
 	g.t.Helper()
 	i := g.start("range g " + args)
 	g.expectExit(i, args, wantCode, patterns...)
-	expectRangeFile(g.t, cmdtest.File(g.t, "gap.json", i.stdout.String()), want)
+	expectRangeFile(g.t, cmdtest.File(g.t, "gap.json", i.Stdout.String()), want)
 }
 
 // commitEach commits the offsets in turn in t-0, and returns a time after the last.

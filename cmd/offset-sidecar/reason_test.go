@@ -97,7 +97,7 @@ func TestChangeIsLoggedAndTracedWhateverTheSampler(t *testing.T) {
 			t.Errorf("the span's %s is %q, want %q", key, got, want)
 		}
 	}
-	if log := process.stderr.String(); !strings.Contains(log, `"user":"oncall","reason":"replay"`) {
+	if log := process.Stderr.String(); !strings.Contains(log, `"user":"oncall","reason":"replay"`) {
 		t.Errorf("the log lacks the user and the reason:\n%s", log)
 	}
 }

@@ -26,7 +26,7 @@ func TestRecoverReportsPossibleLossFirst(t *testing.T) {
 	if code, _, stderr := call(t, nil, "recover", "--data-dir", dir); code != exit.Failed || !strings.Contains(stderr, dir) {
 		t.Errorf("while the sidecar is running: %d %s", code, stderr)
 	}
-	i.stop(t)
+	i.Stop(t)
 
 	code, out, stderr := call(t, nil, "recover", "--data-dir", dir, "-o", "json")
 	var found local.SurvivorStatus

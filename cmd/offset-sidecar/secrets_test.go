@@ -40,7 +40,7 @@ func TestSharingALoginBeyondLoopbackIsLogged(t *testing.T) {
 		want bool
 	}{{login, false}, {open, false}, {append(open, login...), true}} {
 		i, _ := run(t, t.TempDir(), []string{"127.0.0.1:1"}, c.args...)
-		if log := i.stderr.String(); strings.Contains(log, "--listen is not on loopback") != c.want {
+		if log := i.Stderr.String(); strings.Contains(log, "--listen is not on loopback") != c.want {
 			t.Errorf("%v: want a warning: %v; log:\n%s", c.args, c.want, log)
 		}
 	}

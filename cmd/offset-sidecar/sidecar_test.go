@@ -43,21 +43,13 @@ func sameSet(t *testing.T, got []string, from, count int) {
 	}
 }
 
-// run starts a sidecar in front of an upstream, on free ports.
-func run(t *testing.T, dir string, upstreams []string, more ...string) (*invocation, *daemon.Sidecar) {
-	t.Helper()
-	args := ephemeral("run", "--upstream", strings.Join(upstreams, ","), "--data-dir", dir, "--group-initial-rebalance-delay", "0s")
-	i := start(t, nil, append(args, more...)...)
-	return i, i.sidecar(t)
-}
-
 func TestConsumerResumesAtItsCommitAfterARestartOfTheSidecar(t *testing.T) {
 	t.Parallel()
 	kafka, dir := cmdtest.Kafka(t, "", devkafka.DataLimit), t.TempDir()
 	i, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "off")
 	cmdtest.Produce(t, s.Addr(), "numbers", 0, 20)
 	sameSet(t, cmdtest.Consume(t, s.Addr(), "numbers", "readers", 20), 0, 20)
-	i.stop(t)
+	i.Stop(t)
 
 	_, s = run(t, dir, kafka.Addrs(), "--upstream-offsets", "off")
 	cmdtest.Produce(t, s.Addr(), "numbers", 20, 10)
@@ -80,7 +72,7 @@ func TestGroupsWorkWhileEveryBrokerIsDown(t *testing.T) {
 	addrs := kafka.Addrs()
 	kafka.Close()
 	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 5, asCommand)
-	i.stop(t)
+	i.Stop(t)
 	_, s = run(t, dir, addrs, "--max-drain", "100ms")
 	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 7, asCommand)
 }
@@ -109,13 +101,13 @@ func TestReadyWaitsForNeitherUpstreamNorElectionTimeout(t *testing.T) {
 	if took := time.Since(began); took >= 30*time.Second { // --raft-timeout cannot be set above wait.Timeout
 		t.Errorf("ready after %v, so it waited for a timeout", took)
 	}
-	i.stop(t)
+	i.Stop(t)
 }
 
 func TestReadyLineHasEveryAddress(t *testing.T) {
 	i, s := run(t, t.TempDir(), []string{"127.0.0.1:1"})
 	var line map[string]any
-	for text := range strings.Lines(i.stderr.String()) {
+	for text := range strings.Lines(i.Stderr.String()) {
 		if strings.Contains(text, `"msg":"ready"`) {
 			if err := json.Unmarshal([]byte(text), &line); err != nil {
 				t.Fatal(err)
@@ -123,7 +115,7 @@ func TestReadyLineHasEveryAddress(t *testing.T) {
 		}
 	}
 	if line == nil {
-		t.Fatalf("no ready line in\n%s", i.stderr.String())
+		t.Fatalf("no ready line in\n%s", i.Stderr.String())
 	}
 	for key, want := range map[string]string{"listen": s.Addr(), "http": s.Status().HTTP, "admin": s.Status().Admin,
 		"upstream": "127.0.0.1:1", "cluster": "default"} {
@@ -176,7 +168,7 @@ func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
 		}
 		n += fetches.NumRecords()
 	}
-	i.terminate()
+	i.Terminate()
 	wait.For(t, "draining", func() bool { return s.Status().Draining })
 	var got struct{ Status string }
 	if code := cmdtest.GetJSON(t, "http://"+s.Status().HTTP+"/readyz", &got); code != 503 {
@@ -189,9 +181,9 @@ func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
 		t.Errorf("leaving: %v", err)
 	}
 	client.Close()
-	i.stop(t)
-	if strings.Contains(i.stderr.String(), "--max-drain expired") {
-		t.Errorf("clients were cut off\n%s", i.stderr.String())
+	i.Stop(t)
+	if strings.Contains(i.Stderr.String(), "--max-drain expired") {
+		t.Errorf("clients were cut off\n%s", i.Stderr.String())
 	}
 }
 
@@ -204,9 +196,9 @@ func TestStoppingSidecarCutsClientsOffAfterMaxDrain(t *testing.T) {
 	}
 	defer conn.Close()
 	wait.For(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
-	i.stop(t)
-	if !strings.Contains(i.stderr.String(), "--max-drain expired") {
-		t.Errorf("the log does not report the closed connections\n%s", i.stderr.String())
+	i.Stop(t)
+	if !strings.Contains(i.Stderr.String(), "--max-drain expired") {
+		t.Errorf("the log does not report the closed connections\n%s", i.Stderr.String())
 	}
 }
 
@@ -218,19 +210,18 @@ func TestSecondSignalExitsImmediately(t *testing.T) {
 	}
 	defer conn.Close()
 	wait.For(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
-	i.terminate()
+	i.Terminate()
 	wait.For(t, "draining", func() bool { return s.Status().Draining })
-	i.signals <- syscall.SIGTERM // a duplicate, as timeout(1) sends
+	i.Signals <- syscall.SIGTERM // a duplicate, as timeout(1) sends
 	time.Sleep(daemon.DuplicateSignalWindow)
-	i.signals <- syscall.SIGTERM
-	if code := i.wait(t); code != exit.Failed {
+	i.Signals <- syscall.SIGTERM
+	if code := i.Wait(t); code != exit.Failed {
 		t.Errorf("exit code %d", code)
 	}
 	conn.Close() // Exit is stubbed, so let Run return
-	if code := i.wait(t); code != 0 {
+	if code := i.Wait(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	i.exited = true
 }
 
 // An unusable directory fails startup with one line that names it, before anything is bound or changed.
@@ -240,7 +231,7 @@ func TestUnusableDataDirectoriesAreReported(t *testing.T) {
 	file := cmdtest.File(t, "file", "x")
 	newer := t.TempDir()
 	i, _ := run(t, newer, []string{"127.0.0.1:1"})
-	i.stop(t)
+	i.Stop(t)
 	if err := os.WriteFile(filepath.Join(newer, "FORMAT"), []byte("offset-sidecar store 99\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -268,16 +259,16 @@ func TestDevKeepsItsTopicsAndOffsets(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	i := start(t, nil, ephemeral("dev", "--data-dir", dir)...)
-	s := i.sidecar(t)
+	s := i.Sidecar(t)
 	cmdtest.Produce(t, s.Addr(), "kept", 0, 5)
 	sameSet(t, cmdtest.Consume(t, s.Addr(), "kept", "g", 5), 0, 5)
-	i.stop(t)
-	if !strings.Contains(i.stdout.String(), "bootstrap.servers = "+s.Addr()) || !strings.Contains(i.stdout.String(), dir) {
-		t.Errorf("unexpected output:\n%s", i.stdout.String())
+	i.Stop(t)
+	if !strings.Contains(i.Stdout.String(), "bootstrap.servers = "+s.Addr()) || !strings.Contains(i.Stdout.String(), dir) {
+		t.Errorf("unexpected output:\n%s", i.Stdout.String())
 	}
 
 	i = start(t, nil, ephemeral("dev", "--data-dir", dir)...)
-	s = i.sidecar(t)
+	s = i.Sidecar(t)
 	cmdtest.Produce(t, s.Addr(), "kept", 5, 5)
 	sameSet(t, cmdtest.Consume(t, s.Addr(), "kept", "g", 5), 5, 5)
 }
@@ -285,7 +276,7 @@ func TestDevKeepsItsTopicsAndOffsets(t *testing.T) {
 // dev can serve as the upstream cluster of other sidecars, which import its groups' offsets and mirror their commits to
 // it.
 func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
-	dev := start(t, nil, ephemeral("dev")...).sidecar(t)
+	dev := start(t, nil, ephemeral("dev")...).Sidecar(t)
 	cmdtest.Produce(t, dev.Addr(), "t", 0, 1)
 	cmdtest.CommitAndFetch(t, dev.Addr(), "g", "t", 3)
 	i, sidecar := run(t, t.TempDir(), []string{dev.Addr()})
@@ -305,17 +296,17 @@ func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
 	}
 	has(sidecar, 3)
 	cmdtest.CommitAndFetch(t, sidecar.Addr(), "g", "t", 7)
-	i.stop(t)
+	i.Stop(t)
 	has(dev, 7)
 }
 
 func TestDevInMemoryLeavesNothingBehind(t *testing.T) {
 	home := t.TempDir()
 	i := start(t, []string{"HOME=" + home}, ephemeral("dev")...)
-	s := i.sidecar(t)
+	s := i.Sidecar(t)
 	cmdtest.Produce(t, s.Addr(), "t", 0, 1)
 	sameSet(t, cmdtest.Consume(t, s.Addr(), "t", "g", 1), 0, 1)
-	i.stop(t)
+	i.Stop(t)
 	err := filepath.WalkDir(home, func(path string, _ fs.DirEntry, err error) error {
 		if path != home {
 			return fmt.Errorf("%s was written", path)

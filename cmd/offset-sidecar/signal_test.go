@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -32,7 +33,7 @@ func terminateProcess(t *testing.T, waitUntilBusy func(stdin *os.File, stderr *s
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)
 	cmd.Env = []string{"TEST_RUN_MAIN=1"}
-	for name, value := range baseEnv(t, args) {
+	for name, value := range sidecartest.BaseEnv(t, args) {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
 	r, w, err := os.Pipe()

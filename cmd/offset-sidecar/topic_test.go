@@ -137,7 +137,7 @@ func TestOffsetsTopicIsReadableWhileBrokersAreDown(t *testing.T) {
 	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 3)
 	before, addrs := topicsAt(t, s.Addr()), kafka.Addrs()
 	kafka.Close()
-	i.stop(t)
+	i.Stop(t)
 	_, s = run(t, dir, addrs, "--max-drain", "100ms")
 	if now := topicsAt(t, s.Addr()); now[topic.Name].ID != before[topic.Name].ID || now["t"].ID != before["t"].ID || len(now["t"].Partitions) != 1 {
 		t.Errorf("topics are %v, want %v", now, before)
@@ -158,7 +158,7 @@ func TestEverySidecarServesTheSameOffsetsTopic(t *testing.T) {
 	all := []*daemon.Sidecar{first}
 	for _, kind := range []string{"--data-dir=" + t.TempDir(), "--role=client"} {
 		s := start(t, nil, ephemeral("run", kind, "--upstream", kafka.Addrs()[0], "--cluster", "log",
-			"--upstream-offsets", "off", "--join", first.Status().Gossip, "--max-drain", "100ms")...).sidecar(t)
+			"--upstream-offsets", "off", "--join", first.Status().Gossip, "--max-drain", "100ms")...).Sidecar(t)
 		cmdtest.CommitAndFetch(t, s.Addr(), "my-group", "t", int64(len(all)))
 		all = append(all, s)
 	}
@@ -231,7 +231,7 @@ func TestUpstreamGroupStoresOnlyOffsetsTopicCommitsLocally(t *testing.T) {
 	if _, err := kadm.NewClient(client).DeleteGroup(t.Context(), "deleted"); err != nil || positions(t, s.Addr(), "deleted") != "" {
 		t.Errorf("a deleted group has %q: %v", positions(t, s.Addr(), "deleted"), err)
 	}
-	i.stop(t)
+	i.Stop(t)
 	_, s = run(t, dir, kafka.Addrs(), "--upstream-offsets", "passthrough", "--offsets-topic", "upstream")
 	if got := positions(t, s.Addr(), "g"); got != "__consumer_offsets 777, t 1" {
 		t.Errorf("with the other setting the group has %q", got)

@@ -226,7 +226,7 @@ func TestACommitIsLinkedToTheTracesOfItsRecords(t *testing.T) {
 
 func TestTransactionalCommitInABacklogIsLinked(t *testing.T) {
 	c := startCollector(t)
-	s := start(t, nil, ephemeral("dev", "--trace-record-links", "--trace-data-ratio", "1")...).sidecar(t)
+	s := start(t, nil, ephemeral("dev", "--trace-record-links", "--trace-data-ratio", "1")...).Sidecar(t)
 	cmdtest.Produce(t, s.Addr(), "orders", 0, 1)
 	cmdtest.CommitAndFetch(t, s.Addr(), "other", "orders", 1) // the sidecar now knows the topic's id
 	var records []*kgo.Record
@@ -306,13 +306,13 @@ func TestFailingCollectorIsLoggedOnce(t *testing.T) {
 			kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 			i, s := run(t, t.TempDir(), kafka.Addrs())
 			cmdtest.Produce(t, s.Addr(), "t", 0, 1)
-			timesLogged := func() int { return strings.Count(i.stderr.String(), "trace export failed") }
+			timesLogged := func() int { return strings.Count(i.Stderr.String(), "trace export failed") }
 			for offset := int64(1); timesLogged() == 0 || offset < 20; offset++ {
 				cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", offset)
 			}
-			i.stop(t)
-			if timesLogged() != 1 || !strings.Contains(i.stderr.String(), endpoint) {
-				t.Errorf("logged %d times, want once\n%s", timesLogged(), i.stderr.String())
+			i.Stop(t)
+			if timesLogged() != 1 || !strings.Contains(i.Stderr.String(), endpoint) {
+				t.Errorf("logged %d times, want once\n%s", timesLogged(), i.Stderr.String())
 			}
 		})
 	}
@@ -347,7 +347,7 @@ func TestARebalanceIsASpanLinkedToItsMembers(t *testing.T) {
 		})) > 0
 	}
 	wait.For(t, "the members' requests", func() bool { return linked("join_group") && linked("sync_group") })
-	if line := fmt.Sprintf(`"trace_id":"%x","span_id":"%x"`, r.TraceId, r.SpanId); !strings.Contains(i.stderr.String(), line) {
-		t.Errorf("no %s in\n%s", line, i.stderr.String())
+	if line := fmt.Sprintf(`"trace_id":"%x","span_id":"%x"`, r.TraceId, r.SpanId); !strings.Contains(i.Stderr.String(), line) {
+		t.Errorf("no %s in\n%s", line, i.Stderr.String())
 	}
 }

@@ -42,12 +42,6 @@ func awaitOutput(t *testing.T, want string, args ...string) (text string) {
 	return text
 }
 
-func (i *invocation) awaitLog(t *testing.T, want string) {
-	t.Helper()
-	defer func() { t.Log(i.stderr.String()) }()
-	wait.For(t, want, func() bool { return strings.Contains(i.stderr.String(), want) })
-}
-
 // Fragments of the messages for each diagnosis, for tests in which that diagnosis would be wrong.
 var (
 	blamesACLs     = []string{"lacks the Read ACL", "missing upstream ACLs", "without upstream ACLs"}
@@ -72,12 +66,12 @@ func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
 	if err := client.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	i.awaitLog(t, "has none: the group's offsets are neither imported nor mirrored")
-	i.awaitLog(t, "has none: groups with existing offsets are not served")
+	i.AwaitLog(t, "has none: the group's offsets are neither imported nor mirrored")
+	i.AwaitLog(t, "has none: groups with existing offsets are not served")
 	status := awaitOutput(t, "groups with existing offsets are not served", "status", "--admin", s.Status().Admin)
 	explain := awaitOutput(t, "the group's offsets are neither imported nor mirrored", "groups", "explain", "-v", "g", "--admin", s.Status().Admin)
-	assertLacks(t, i.stderr.String()+status+explain, slices.Concat(blamesACLs, blamesOutage, blamesProtocol)...)
-	assertLacks(t, i.stderr.String()+status+explain, "up to date")
+	assertLacks(t, i.Stderr.String()+status+explain, slices.Concat(blamesACLs, blamesOutage, blamesProtocol)...)
+	assertLacks(t, i.Stderr.String()+status+explain, "up to date")
 	client.Close()
 }
 
@@ -91,12 +85,12 @@ func TestRejectedPasswordIsNamed(t *testing.T) {
 	})
 	login, addr := plainLogin(t, "app", "guessed"), kafka.ListenAddrs()[0]
 	i, s := run(t, t.TempDir(), []string{addr}, "--upstream-config", login, "--max-drain", "100ms")
-	i.awaitLog(t, "upstream rejected the sidecar's login")
+	i.AwaitLog(t, "upstream rejected the sidecar's login")
 	text := awaitOutput(t, "rejected the sidecar's login", "status", "--admin", s.Status().Admin)
 	text += awaitOutput(t, "rejected the user name or password",
 		"adopt", "--check", "g", "--upstream", addr, "--upstream-config", login, "--config", cmdtest.File(t, "c.yaml", "listen: 127.0.0.1:0"))
-	assertLacks(t, text+i.stderr.String(), slices.Concat(blamesOutage, blamesProtocol)...)
-	assertLacks(t, text+i.stderr.String(), "guessed")
+	assertLacks(t, text+i.Stderr.String(), slices.Concat(blamesOutage, blamesProtocol)...)
+	assertLacks(t, text+i.Stderr.String(), "guessed")
 }
 
 func TestUpstreamTimeoutIsReportedAsTimeout(t *testing.T) {
@@ -107,9 +101,9 @@ func TestUpstreamTimeoutIsReportedAsTimeout(t *testing.T) {
 	}
 	t.Cleanup(func() { silent.Close() })
 	i, s := run(t, t.TempDir(), []string{silent.Addr().String()}, "--max-drain", "100ms")
-	i.awaitLog(t, "upstream request timed out")
+	i.AwaitLog(t, "upstream request timed out")
 	status := awaitOutput(t, "timed out", "status", "--admin", s.Status().Admin)
-	assertLacks(t, status+i.stderr.String(), blamesProtocol...)
+	assertLacks(t, status+i.Stderr.String(), blamesProtocol...)
 }
 
 // truncator drops the last byte of the responses to the requests that its rule selects.
@@ -177,7 +171,7 @@ func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
 	upstream.rule.Store(&allTopics)
 	i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms")
 	sameSet(t, cmdtest.Consume(t, s.Addr(), "t", "g", 3), 7, 3)
-	i.awaitLog(t, "cannot decode upstream response")
+	i.AwaitLog(t, "cannot decode upstream response")
 	awaitOutput(t, "cannot decode the upstream response for OffsetFetch", "status", "--admin", s.Status().Admin)
 	upstream.rule.Store(nil)
 	direct := kadm.NewClient(cmdtest.Client(t, addrs[0]))
@@ -214,7 +208,7 @@ func TestUndecodableResponseBlocksNewGroupsOnlyIfTheyCannotBeRead(t *testing.T) 
 			if err := client.CommitUncommittedOffsets(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			i.awaitLog(t, `"msg":"cannot decode upstream response","request":"`+broken.Name())
+			i.AwaitLog(t, `"msg":"cannot decode upstream response","request":"`+broken.Name())
 			status := awaitOutput(t, "cannot decode the upstream response", "status", "--admin", s.Status().Admin)
 			if !strings.Contains(status, "--upstream-offsets off") {
 				t.Error("status does not name the fix")

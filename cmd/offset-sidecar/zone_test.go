@@ -20,9 +20,9 @@ func TestAnUnknownTZIsAnErrorWhereTimesMatter(t *testing.T) {
 		t.Errorf("wait must ignore TZ: %s", stderr)
 	}
 	i := start(t, env, ephemeral("dev")...)
-	i.sidecar(t)
-	i.stop(t)
-	if log := i.stderr.String(); strings.Count(log, "invalid time zone, using UTC") != 1 {
+	i.Sidecar(t)
+	i.Stop(t)
+	if log := i.Stderr.String(); strings.Count(log, "invalid time zone, using UTC") != 1 {
 		t.Errorf("want one time zone warning in the log:\n%s", log)
 	}
 }

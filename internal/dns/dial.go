@@ -11,12 +11,7 @@ import (
 // headStart is how long an address may take before the next one is tried as well (RFC 8305).
 const headStart = 250 * time.Millisecond
 
-// Dial is like [net.Dialer.DialContext] for TCP.
-func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	return system.Dial(ctx, network, addr)
-}
-
-// Dial connects to the first of a host's addresses that accepts.
+// Dial is like [net.Dialer.DialContext] for TCP. It connects to the first of a host's addresses that accepts.
 func (r *Resolver) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	addrs, err := r.resolve(ctx, addr)
 	if err != nil {

@@ -1,7 +1,7 @@
 // Package dns keeps a slow name server from failing connections. If the first server in resolv.conf is down, each
 // lookup takes 5 s, which is more than most time limits for a connection or a request.
 //
-// Every [Dial] looks its host up, with two rules:
+// Every [Resolver.Dial] looks its host up, with two rules:
 //
 //   - The first lookup of a name does not count against the limits of [WithTimeout].
 //   - If a later lookup is slow or gets no response, the previous result is used.

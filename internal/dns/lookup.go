@@ -28,7 +28,8 @@ type Resolver struct {
 	latest map[string]*lookup // by host
 }
 
-var system = Resolver{Lookup: lookupIPs, Connect: new(net.Dialer).DialContext}
+// System is the resolver of this machine.
+var System = Resolver{Lookup: lookupIPs, Connect: new(net.Dialer).DialContext}
 
 // lookupIPs is the lookup that a net.Dialer makes. Unlike net.LookupHost, it sorts the entries of /etc/hosts too.
 func lookupIPs(ctx context.Context, host string) (ips []string, err error) {
@@ -53,14 +54,14 @@ type result struct {
 
 // LookupAll looks up the hosts of several HOST:PORT addresses at once, and returns one IP:PORT for each. Like
 // [net.ResolveTCPAddr], it prefers IPv4. An address whose lookup fails is returned unchanged.
-func LookupAll(ctx context.Context, addrs []string) []string {
+func (r *Resolver) LookupAll(ctx context.Context, addrs []string) []string {
 	isIPv4 := func(addr string) bool { return !strings.HasPrefix(addr, "[") }
 	resolved := slices.Clone(addrs)
 
 	var lookups sync.WaitGroup
 	for i, addr := range addrs {
 		lookups.Go(func() {
-			if found, err := system.resolve(ctx, addr); err == nil {
+			if found, err := r.resolve(ctx, addr); err == nil {
 				resolved[i] = found[max(slices.IndexFunc(found, isIPv4), 0)]
 			}
 		})

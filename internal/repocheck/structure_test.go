@@ -93,7 +93,7 @@ var prohibitions = []struct{ rule, packages, except, imports, allowed string }{
 	{
 		rule:     "commands reach a sidecar as any client does",
 		packages: "./cmd/offset-sidecar/...",
-		except:   "./cmd/offset-sidecar",
+		except:   "./cmd/offset-sidecar ./cmd/offset-sidecar/sidecartest",
 		imports:  "./cmd/offset-sidecar/daemon",
 	},
 }

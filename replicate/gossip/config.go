@@ -1,9 +1,10 @@
 package gossip
 
 import (
-	"context"
 	"log/slog"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 )
 
 // Config configures a Pool.
@@ -33,8 +34,8 @@ type Config struct {
 
 	// The remaining fields are optional.
 
-	// Lookup overrides the system resolver.
-	Lookup func(ctx context.Context, host string) ([]string, error)
+	// Net replaces this machine's network.
+	Net hostnet.Host
 	// LoadAddresses returns the gossip addresses saved by an earlier process.
 	LoadAddresses func() []string
 	// SaveAddresses persists the addresses of some live members.
@@ -45,7 +46,7 @@ type Config struct {
 	SplitHint string
 }
 
-// Timing holds the gossip intervals. Tests shorten them.
+// Timing holds the gossip intervals. Tests lengthen them.
 type Timing struct {
 	MinJoinRetry, MaxJoinRetry time.Duration // bounds of the join backoff while no other sidecar is known
 	Rejoin, RejoinAfterFailure time.Duration // join interval once joined: normally, and while a member has failed

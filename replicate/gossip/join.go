@@ -215,7 +215,7 @@ func (g *Pool) seeds(ctx context.Context) (addresses, problems []string) {
 		}
 		ips := []string{host}
 		if net.ParseIP(host) == nil {
-			if ips, err = g.config.Lookup(ctx, host); err != nil {
+			if ips, err = g.config.Net.LookupHost(ctx, host); err != nil {
 				problems = append(problems, err.Error())
 			}
 		}

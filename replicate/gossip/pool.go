@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 )
 
 // Pool is this sidecar's view of the gossip pool: the list of all sidecars in its cluster.
@@ -37,7 +38,7 @@ type Pool struct {
 	lastJoin    atomic.Pointer[JoinResult]
 	outsiders   outsiders
 
-	tagsMu   sync.Mutex
+	tagsMu   slowlock.Mutex
 	sentTags map[string]string
 
 	warnedDuplicates map[string]bool // duplicates already logged; owned by updateViewLoop
@@ -60,9 +61,6 @@ const (
 func Open(c Config) (*Pool, error) {
 	if c.Node == "" || strings.Contains(c.Node, ".") {
 		return nil, fmt.Errorf("invalid node ID %q", c.Node)
-	}
-	if c.Lookup == nil {
-		c.Lookup = net.DefaultResolver.LookupHost
 	}
 	g := &Pool{
 		nodeID: c.Node, serfName: c.Node + "." + strconv.FormatInt(time.Now().UnixMicro(), 36),
@@ -130,12 +128,12 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g.transport, err = openTransport(bind, port, logger); err != nil {
+	if g.transport, err = openTransport(g.config.Net, bind, port, logger); err != nil {
 		return nil, fmt.Errorf("bind gossip port %s: %w", g.config.Bind, err)
 	}
 	m.Transport = g.transport
 	m.BindAddr = bind
-	m.BindPort = g.transport.GetAutoBindPort()
+	m.BindPort = g.transport.addr().Port
 	m.AdvertisePort = m.BindPort
 	if err := g.advertise(m, bind); err != nil {
 		return nil, errors.Join(err, g.transport.Shutdown())
@@ -175,14 +173,14 @@ func (g *Pool) resolveBind() (ip string, port int, err error) {
 	return ip, port, err
 }
 
-// advertise sets the advertised IP: --advertise if given, otherwise the bound address, or a private address when bound
-// to all. If no security is configured, this node and all its peers must use loopback addresses.
+// advertise sets the advertised IP: --advertise if given, otherwise the bound address. If no security is
+// configured, this node and all its peers must use loopback addresses.
 func (g *Pool) advertise(m *memberlist.Config, bind string) (err error) {
 	if g.config.Advertise != "" {
 		if m.AdvertiseAddr, err = g.resolveOne(g.config.Advertise); err != nil {
 			return err
 		}
-	} else if ip := net.ParseIP(bind); ip.IsUnspecified() && ip.To4() == nil {
+	} else if net.ParseIP(bind).IsUnspecified() {
 		return fmt.Errorf("gossip is bound to %s; set --advertise to an address that the other sidecars can reach",
 			bind)
 	}
@@ -208,7 +206,7 @@ func (g *Pool) resolveOne(host string) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), dns.LookupTimeout)
 	defer cancel()
-	found, err := g.config.Lookup(ctx, host)
+	found, err := g.config.Net.LookupHost(ctx, host)
 	if err == nil && len(found) == 0 {
 		err = errors.New("no addresses found")
 	}

@@ -17,17 +17,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// fastTiming is short but still safe on a busy machine: a member fails after five probes at the earliest.
-var fastTiming = Timing{
-	MinJoinRetry: 20 * time.Millisecond, MaxJoinRetry: 200 * time.Millisecond, Rejoin: 300 * time.Millisecond, RejoinAfterFailure: 300 * time.Millisecond,
-	Coalesce: time.Millisecond, Probe: 200 * time.Millisecond, KeyReload: 10 * time.Millisecond,
-}
-
 func testConfig(join ...string) Config {
-	return Config{Cluster: "test", Bind: "127.0.0.1:0", Join: join, StaticTags: map[string]string{}, Timing: fastTiming}
+	return Config{Cluster: "test", Bind: "127.0.0.1:0", Join: join, StaticTags: map[string]string{}, Timing: DefaultTiming}
 }
 
 // withoutProbes returns a configuration with which failures are never detected.
@@ -38,7 +34,8 @@ func withoutProbes(join ...string) Config {
 }
 
 // open opens a pool for node. Its peer address defaults to 127.0.0.1:1<node>.
-func open(c Config, node string) (*Pool, error) {
+func open(t *testing.T, c Config, node string) (*Pool, error) {
+	c.Net = cmp.Or(c.Net, memnet.Net(t))
 	c.Node, c.Logger = node, cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	tags := map[string]string{TagPeer: "127.0.0.1:1" + node}
 	maps.Copy(tags, c.StaticTags)
@@ -48,7 +45,7 @@ func open(c Config, node string) (*Pool, error) {
 
 func start(t *testing.T, c Config, node string) *Pool {
 	t.Helper()
-	g, err := open(c, node)
+	g, err := open(t, c, node)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,6 +96,7 @@ func awaitAlive(t *testing.T, want string, all ...*Pool) {
 	}
 }
 
+// This test uses real sockets.
 func TestSidecarsFindEachOtherThroughOneAddress(t *testing.T) {
 	c := testConfig()
 	c.StaticTags = map[string]string{TagZone: "z1", TagMachine: "m1", TagVersion: "v1", TagExpect: "3"}
@@ -128,274 +126,307 @@ func TestSidecarsFindEachOtherThroughOneAddress(t *testing.T) {
 	})
 }
 
+// hangingSocket is a host with one UDP socket, on which a write can be made to hang.
+type hangingSocket struct {
+	*memnet.Host
+	net.PacketConn
+	hangsOnce atomic.Bool
+	until     <-chan struct{}
+}
+
+func (s *hangingSocket) ListenPacket(network, addr string) (_ net.PacketConn, err error) {
+	s.PacketConn, err = s.Host.ListenPacket(network, addr)
+	return s, err
+}
+
+func (s *hangingSocket) WriteTo(b []byte, addr net.Addr) (int, error) {
+	if s.hangsOnce.Swap(false) {
+		<-s.until
+	}
+	return s.PacketConn.WriteTo(b, addr)
+}
+
 func TestTagsArriveIfTheirBroadcastIsNeverSent(t *testing.T) {
 	t.Parallel()
-	a, b := start(t, withoutProbes(), "a"), start(t, withoutProbes(), "b")
-	serfSyncsAt := time.Now().Add(25 * time.Second) // not before 30 s after the start
-	if err := b.Join(a.Addr()); err != nil {
-		t.Fatal(err)
-	}
-	awaitAlive(t, "a b", a, b)
-
-	// Blocking the next packet blocks the goroutine that sends all broadcasts.
-	var isBlocked atomic.Bool
-	a.Partition(func(string) bool {
-		if !isBlocked.Swap(true) {
-			<-t.Context().Done()
+	memnet.Test(t, func(t *testing.T) {
+		socket := &hangingSocket{Host: memnet.Local(t), until: t.Context().Done()}
+		hanging := withoutProbes()
+		hanging.Net = hostnet.On(socket)
+		a, b := start(t, hanging, "a"), start(t, withoutProbes(), "b")
+		serfSyncsAt := time.Now().Add(25 * time.Second) // not before 30 s after the start
+		if err := b.Join(a.Addr()); err != nil {
+			t.Fatal(err)
 		}
-		return false
-	})
-	if err := a.SetTags(map[string]string{TagRole: "voter"}); err == nil {
-		t.Fatal("the broadcast was sent")
-	}
+		awaitAlive(t, "a b", a, b)
 
-	await(t, b, "the new tags of a", func(view map[string]Member) bool { return view["a"].Tags[TagRole] == "voter" })
-	if time.Now().After(serfSyncsAt) {
-		t.Error("the tags arrived only with serf's periodic sync")
-	}
+		// Blocking the next packet blocks the goroutine that sends all broadcasts.
+		socket.hangsOnce.Store(true)
+		if err := a.SetTags(map[string]string{TagRole: "voter"}); err == nil {
+			t.Fatal("the broadcast was sent")
+		}
+
+		await(t, b, "the new tags of a", func(view map[string]Member) bool { return view["a"].Tags[TagRole] == "voter" })
+		if time.Now().After(serfSyncsAt) {
+			t.Error("the tags arrived only with serf's periodic sync")
+		}
+	})
 }
 
 // The name has no records at first, then several including our own, and later they change.
 func TestJoinNamesAreResolvedRepeatedly(t *testing.T) {
-	a := start(t, testConfig(), "a")
-	_, port, _ := net.SplitHostPort(a.Addr())
-	var asked atomic.Int32
-	lookup := func(_ context.Context, host string) ([]string, error) {
-		if host != "sidecars.test" {
-			return nil, fmt.Errorf("unexpected lookup of %s", host)
+	memnet.Test(t, func(t *testing.T) {
+		a := start(t, testConfig(), "a")
+		_, port, _ := net.SplitHostPort(a.Addr())
+		var asked atomic.Int32
+		lookup := func(_ context.Context, host string) ([]string, error) {
+			if host != "sidecars.test" {
+				return nil, fmt.Errorf("unexpected lookup of %s", host)
+			}
+			switch asked.Add(1) {
+			case 1:
+				return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+			case 2:
+				return []string{"127.0.0.9"}, nil
+			}
+			return []string{"127.0.0.9", "127.0.0.2", "127.0.0.1"}, nil
 		}
-		switch asked.Add(1) {
-		case 1:
-			return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
-		case 2:
-			return []string{"127.0.0.9"}, nil
+		c := testConfig("sidecars.test:" + port)
+		c.Bind, c.Net = "127.0.0.2:"+port, memnet.Hooks{Host: memnet.Local(t), Lookup: lookup}.Net()
+		b := start(t, c, "b")
+		awaitAlive(t, "a b", a, b)
+		if n := asked.Load(); n < 3 {
+			t.Errorf("%d lookups", n)
 		}
-		return []string{"127.0.0.9", "127.0.0.2", "127.0.0.1"}, nil
-	}
-	c := testConfig("sidecars.test:" + port)
-	c.Bind, c.Lookup = "127.0.0.2:"+port, lookup
-	b := start(t, c, "b")
-	awaitAlive(t, "a b", a, b)
-	if n := asked.Load(); n < 3 {
-		t.Errorf("%d lookups", n)
-	}
+	})
 }
 
 func TestWrongClusterNameOrKeyIsRejectedAndCounted(t *testing.T) {
-	key, other := []byte("0123456789abcdef"), []byte("fedcba9876543210")
-	secured := func(name string, keys ...[]byte) Config {
-		c := testConfig()
-		c.Cluster, c.Keyring = name, keys
-		return c
-	}
-	var rejected atomic.Int32
-	counting := secured("orders", key, other)
-	counting.OnReject = func() { rejected.Add(1) }
-	a := start(t, counting, "a")
-	for i, c := range []Config{secured("payments", key), secured("orders"), secured("orders", []byte("another key of 1"))} {
-		c.Join = []string{a.Addr()}
-		before := rejected.Load()
-		b := start(t, c, fmt.Sprint("b", i))
-		wait.For(t, "a counts the rejection of "+b.nodeID, func() bool { return rejected.Load() > before })
-		wait.For(t, b.nodeID+" reports its rejection", func() bool { return b.JoinError() != "" })
-		if len(a.Members()) != 1 || len(b.Members()) != 1 {
-			t.Errorf("%d: %v and %v", i, a.Members(), b.Members())
+	memnet.Test(t, func(t *testing.T) {
+		key, other := []byte("0123456789abcdef"), []byte("fedcba9876543210")
+		secured := func(name string, keys ...[]byte) Config {
+			c := testConfig()
+			c.Cluster, c.Keyring = name, keys
+			return c
 		}
-	}
-	c := secured("orders", other, key) // the keys are being rotated
-	c.Join = []string{a.Addr()}
-	awaitAlive(t, "a d", a, start(t, c, "d"))
+		var rejected atomic.Int32
+		counting := secured("orders", key, other)
+		counting.OnReject = func() { rejected.Add(1) }
+		a := start(t, counting, "a")
+		for i, c := range []Config{secured("payments", key), secured("orders"), secured("orders", []byte("another key of 1"))} {
+			c.Join = []string{a.Addr()}
+			before := rejected.Load()
+			b := start(t, c, fmt.Sprint("b", i))
+			wait.For(t, "a counts the rejection of "+b.nodeID, func() bool { return rejected.Load() > before })
+			wait.For(t, b.nodeID+" reports its rejection", func() bool { return b.JoinError() != "" })
+			if len(a.Members()) != 1 || len(b.Members()) != 1 {
+				t.Errorf("%d: %v and %v", i, a.Members(), b.Members())
+			}
+		}
+		c := secured("orders", other, key) // the keys are being rotated
+		c.Join = []string{a.Addr()}
+		awaitAlive(t, "a d", a, start(t, c, "d"))
+	})
 }
 
 func TestWithoutSecurityGossipStaysOnLoopback(t *testing.T) {
-	c := testConfig()
-	c.Advertise = "192.0.2.1"
-	_, err := open(c, "a")
-	if err == nil || !strings.Contains(err.Error(), "would be unauthenticated") {
-		t.Fatal(err)
-	}
-	c.AllowPlaintext = true
-	g, err := open(c, "a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if host, _, _ := net.SplitHostPort(g.Addr()); host != "192.0.2.1" {
-		t.Error(g.Addr())
-	}
-	if err := g.Close(); err != nil {
-		t.Error(err)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		c := testConfig()
+		c.Advertise = "192.0.2.1"
+		_, err := open(t, c, "a")
+		if err == nil || !strings.Contains(err.Error(), "would be unauthenticated") {
+			t.Fatal(err)
+		}
+		c.AllowPlaintext = true
+		g, err := open(t, c, "a")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if host, _, _ := net.SplitHostPort(g.Addr()); host != "192.0.2.1" {
+			t.Error(g.Addr())
+		}
+		if err := g.Close(); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
-	var rejected atomic.Int32
-	counting := testConfig()
-	counting.OnReject = func() { rejected.Add(1) }
-	a := start(t, counting, "a")
-	if err := a.SetTags(map[string]string{TagClusterID: "one"}); err != nil {
-		t.Fatal(err)
-	}
-	other := testConfig(a.Addr())
-	other.Tags = map[string]string{TagClusterID: "two"}
-	b, err := open(other, "b")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer b.Close()
-	fresh := start(t, testConfig(a.Addr()), "c")
-	awaitAlive(t, "a c", a)
-	wait.For(t, "a rejection", func() bool { return rejected.Load() > 0 })
-	// A member that joined without a cluster ID and later reports a different one is dropped too.
-	if err := fresh.SetTags(map[string]string{TagClusterID: "two"}); err != nil {
-		t.Fatal(err)
-	}
-	awaitAlive(t, "b c", b)
-	for _, m := range a.Members() {
-		if m.ID == "b" {
-			t.Error("b was merged")
+	memnet.Test(t, func(t *testing.T) {
+		var rejected atomic.Int32
+		counting := testConfig()
+		counting.OnReject = func() { rejected.Add(1) }
+		a := start(t, counting, "a")
+		if err := a.SetTags(map[string]string{TagClusterID: "one"}); err != nil {
+			t.Fatal(err)
 		}
-	}
+		other := testConfig(a.Addr())
+		other.Tags = map[string]string{TagClusterID: "two"}
+		b, err := open(t, other, "b")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		fresh := start(t, testConfig(a.Addr()), "c")
+		awaitAlive(t, "a c", a)
+		wait.For(t, "a rejection", func() bool { return rejected.Load() > 0 })
+		// A member that joined without a cluster ID and later reports a different one is dropped too.
+		if err := fresh.SetTags(map[string]string{TagClusterID: "two"}); err != nil {
+			t.Fatal(err)
+		}
+		awaitAlive(t, "b c", b)
+		for _, m := range a.Members() {
+			if m.ID == "b" {
+				t.Error("b was merged")
+			}
+		}
+	})
 }
 
 // No failure is detected here, so the old address always looks alive.
 func TestNewAddressIsResolvedImmediatelyAfterRestart(t *testing.T) {
-	a := start(t, withoutProbes(), "a")
-	b := start(t, withoutProbes(a.Addr()), "b")
-	awaitAlive(t, "a b", a, b)
-	was := b.Addr()
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
-	moved := withoutProbes(a.Addr())
-	moved.StaticTags[TagPeer] = "127.0.0.1:2"
-	again, err := open(moved, "b")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer again.Close()
-	await(t, a, "b's new address", func(view map[string]Member) bool {
-		addr, known := a.Resolve("b")
-		return known && addr == "127.0.0.1:2" && view["b"].GossipAddr == again.Addr() && len(view) == 2
+	memnet.Test(t, func(t *testing.T) {
+		a := start(t, withoutProbes(), "a")
+		b := start(t, withoutProbes(a.Addr()), "b")
+		awaitAlive(t, "a b", a, b)
+		was := b.Addr()
+		if err := b.Close(); err != nil {
+			t.Fatal(err)
+		}
+		moved := withoutProbes(a.Addr())
+		moved.StaticTags[TagPeer] = "127.0.0.1:2"
+		again, err := open(t, moved, "b")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer again.Close()
+		await(t, a, "b's new address", func(view map[string]Member) bool {
+			addr, known := a.Resolve("b")
+			return known && addr == "127.0.0.1:2" && view["b"].GossipAddr == again.Addr() && len(view) == 2
+		})
+		if was == again.Addr() {
+			t.Error("the port was the same")
+		}
+		awaitAlive(t, "a b", again)
 	})
-	if was == again.Addr() {
-		t.Error("the port was the same")
-	}
-	awaitAlive(t, "a b", again)
 }
 
 func TestGossipDistinguishesLeaveFromFailure(t *testing.T) {
 	t.Parallel()
-	a := start(t, testConfig(), "a")
-	b := start(t, testConfig(a.Addr()), "b")
-	c := start(t, testConfig(a.Addr()), "c")
-	awaitAlive(t, "a b c", a, b, c)
-	state := func(node string, want State) func(map[string]Member) bool {
-		return func(view map[string]Member) bool { return view[node].State == want }
-	}
-	if err := b.SetTags(map[string]string{TagLeaving: "1"}); err != nil {
-		t.Fatal(err)
-	}
-	await(t, a, "b leaving", state("b", Leaving))
-	if err := b.Leave(); err != nil {
-		t.Fatal(err)
-	}
-	await(t, a, "b left", state("b", Left))
-	if err := c.Close(); err != nil {
-		t.Fatal(err)
-	}
-	await(t, a, "c failed", state("c", Failed))
-	if addr, known := a.Resolve("c"); !known || addr != "127.0.0.1:1c" {
-		t.Errorf("a failed member is resolved to %q, %v", addr, known)
-	}
-}
-
-// cut partitions gs from all other members until heal is called.
-func cut(gs ...*Pool) (heal func()) {
-	var healed atomic.Bool
-	for _, from := range gs {
-		unreachable := func(addr string) bool {
-			return !healed.Load() && !slices.ContainsFunc(gs, func(to *Pool) bool { return to.Addr() == addr })
+	memnet.Test(t, func(t *testing.T) {
+		a := start(t, testConfig(), "a")
+		b := start(t, testConfig(a.Addr()), "b")
+		c := start(t, testConfig(a.Addr()), "c")
+		awaitAlive(t, "a b c", a, b, c)
+		state := func(node string, want State) func(map[string]Member) bool {
+			return func(view map[string]Member) bool { return view[node].State == want }
 		}
-		from.Partition(unreachable)
-	}
-	return func() { healed.Store(true) }
+		if err := b.SetTags(map[string]string{TagLeaving: "1"}); err != nil {
+			t.Fatal(err)
+		}
+		await(t, a, "b leaving", state("b", Leaving))
+		if err := b.Leave(); err != nil {
+			t.Fatal(err)
+		}
+		await(t, a, "b left", state("b", Left))
+		if err := c.Close(); err != nil {
+			t.Fatal(err)
+		}
+		await(t, a, "c failed", state("c", Failed))
+		if addr, known := a.Resolve("c"); !known || addr != "127.0.0.1:1c" {
+			t.Errorf("a failed member is resolved to %q, %v", addr, known)
+		}
+	})
 }
 
 func TestGossipHealsAfterPartition(t *testing.T) {
 	t.Parallel()
-	a := start(t, testConfig(), "a")
-	b := start(t, testConfig(a.Addr()), "b")
-	c := start(t, testConfig(a.Addr()), "c")
-	awaitAlive(t, "a b c", a, b, c)
-	healA, healB := cut(a, b), cut(c)
-	awaitAlive(t, "a b", a, b)
-	awaitAlive(t, "c", c)
-	healA()
-	healB()
-	awaitAlive(t, "a b c", a, b, c)
+	memnet.Test(t, func(t *testing.T) {
+		network := memnet.Local(t).Network()
+		on := func(host *memnet.Host, join ...string) Config {
+			c := testConfig(join...)
+			c.Net, c.Bind, c.AllowPlaintext = host.Net(), host.IP()+":7946", true
+			return c
+		}
+		hostOfC := network.AddHost()
+		a := start(t, on(network.AddHost()), "a")
+		b := start(t, on(network.AddHost(), a.Addr()), "b")
+		c := start(t, on(hostOfC, a.Addr()), "c")
+		awaitAlive(t, "a b c", a, b, c)
+		network.Isolate(hostOfC)
+		awaitAlive(t, "a b", a, b)
+		awaitAlive(t, "c", c)
+		network.Heal()
+		awaitAlive(t, "a b c", a, b, c)
+	})
 }
 
 // The halves have never met. Only one name in --join connects them, once it resolves.
 func TestSeparatelyStartedHalvesMerge(t *testing.T) {
-	var bridge atomic.Bool
-	lookup := func(_ context.Context, host string) ([]string, error) {
-		if !bridge.Load() {
-			return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+	memnet.Test(t, func(t *testing.T) {
+		var bridge atomic.Bool
+		lookup := func(_ context.Context, host string) ([]string, error) {
+			if !bridge.Load() {
+				return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+			}
+			return []string{"127.0.0.1"}, nil
 		}
-		return []string{"127.0.0.1"}, nil
-	}
-	a := start(t, testConfig(), "a")
-	b := start(t, testConfig(a.Addr()), "b")
-	c := start(t, testConfig(), "c")
-	_, port, _ := net.SplitHostPort(a.Addr())
-	bridging := testConfig(c.Addr(), "a.test:"+port)
-	bridging.Lookup = lookup
-	d := start(t, bridging, "d")
-	awaitAlive(t, "a b", a, b)
-	awaitAlive(t, "c d", c, d)
-	bridge.Store(true)
-	awaitAlive(t, "a b c d", a, b, c, d)
+		a := start(t, testConfig(), "a")
+		b := start(t, testConfig(a.Addr()), "b")
+		c := start(t, testConfig(), "c")
+		_, port, _ := net.SplitHostPort(a.Addr())
+		bridging := testConfig(c.Addr(), "a.test:"+port)
+		bridging.Net = memnet.Hooks{Host: memnet.Local(t), Lookup: lookup}.Net()
+		d := start(t, bridging, "d")
+		awaitAlive(t, "a b", a, b)
+		awaitAlive(t, "c d", c, d)
+		bridge.Store(true)
+		awaitAlive(t, "a b c d", a, b, c, d)
+	})
 }
 
 func TestSavedAddressesAreTriedWhileAlone(t *testing.T) {
-	var noted atomic.Pointer[[]string]
-	saving := withoutProbes() // the first node has no --join
-	saving.LoadAddresses = func() []string {
-		if n := noted.Load(); n != nil {
-			return *n
+	memnet.Test(t, func(t *testing.T) {
+		var noted atomic.Pointer[[]string]
+		saving := withoutProbes() // the first node has no --join
+		saving.LoadAddresses = func() []string {
+			if n := noted.Load(); n != nil {
+				return *n
+			}
+			return nil
 		}
-		return nil
-	}
-	saving.SaveAddresses = func(addresses []string) { noted.Store(&addresses) }
-	a := start(t, saving, "a")
-	b := start(t, withoutProbes(a.Addr()), "b")
-	awaitAlive(t, "a b", a, b)
-	if err := a.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if n := noted.Load(); n == nil || !slices.Equal(*n, []string{b.Addr()}) {
-		t.Fatalf("noted %v, b is at %s", n, b.Addr())
-	}
-	again := start(t, saving, "a")
-	awaitAlive(t, "a b", again, b)
+		saving.SaveAddresses = func(addresses []string) { noted.Store(&addresses) }
+		a := start(t, saving, "a")
+		b := start(t, withoutProbes(a.Addr()), "b")
+		awaitAlive(t, "a b", a, b)
+		if err := a.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if n := noted.Load(); n == nil || !slices.Equal(*n, []string{b.Addr()}) {
+			t.Fatalf("noted %v, b is at %s", n, b.Addr())
+		}
+		again := start(t, saving, "a")
+		awaitAlive(t, "a b", again, b)
+	})
 }
 
 func TestOversizedTagsAreRejected(t *testing.T) {
-	g := start(t, testConfig(), "a")
-	if err := g.SetTags(map[string]string{TagRole: strings.Repeat("x", 512)}); err == nil {
-		t.Error("accepted")
-	}
-	c := testConfig()
-	c.StaticTags[TagZone] = strings.Repeat("x", 512)
-	if g, err := open(c, "b"); err == nil {
-		t.Error("opened", g.Close())
-	}
-	for _, bad := range []Config{{Bind: "127.0.0.1"}, {Bind: "127.0.0.1:x"}, {Bind: "127.0.0.1:0", Cluster: strings.Repeat("x", 256)},
-		{Bind: "127.0.0.1:0", Keyring: [][]byte{[]byte("short")}}} {
-		if g, err := open(bad, "b"); err == nil {
-			t.Errorf("%+v was opened: %v", bad, g.Close())
+	memnet.Test(t, func(t *testing.T) {
+		g := start(t, testConfig(), "a")
+		if err := g.SetTags(map[string]string{TagRole: strings.Repeat("x", 512)}); err == nil {
+			t.Error("accepted")
 		}
-	}
+		c := testConfig()
+		c.StaticTags[TagZone] = strings.Repeat("x", 512)
+		if g, err := open(t, c, "b"); err == nil {
+			t.Error("opened", g.Close())
+		}
+		for _, bad := range []Config{{Bind: "127.0.0.1"}, {Bind: "127.0.0.1:x"}, {Bind: "127.0.0.1:0", Cluster: strings.Repeat("x", 256)},
+			{Bind: "127.0.0.1:0", Keyring: [][]byte{[]byte("short")}}} {
+			if g, err := open(t, bad, "b"); err == nil {
+				t.Errorf("%+v was opened: %v", bad, g.Close())
+			}
+		}
+	})
 }
 
 type lineWriter func(line string)
@@ -406,28 +437,31 @@ func (w lineWriter) Write(line []byte) (int, error) {
 }
 
 func TestTwoProcessesWithOneIdentityAreReported(t *testing.T) {
-	reported := make(chan struct{}, 1)
-	logger := slog.New(slog.NewTextHandler(lineWriter(func(line string) {
-		if strings.Contains(line, "another process has this sidecar's node ID") {
-			reported <- struct{}{}
+	memnet.Test(t, func(t *testing.T) {
+		reported := make(chan struct{}, 1)
+		logger := slog.New(slog.NewTextHandler(lineWriter(func(line string) {
+			if strings.Contains(line, "another process has this sidecar's node ID") {
+				reported <- struct{}{}
+			}
+		}), nil))
+		c := testConfig()
+		c.Logger = logger
+		first, err := open(t, c, "a")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}), nil))
-	c := testConfig()
-	c.Logger = logger
-	first, err := open(c, "a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer first.Close()
-	second := start(t, testConfig(first.Addr()), "a")
-	b := start(t, testConfig(first.Addr()), "b")
-	await(t, b, "the newer of both", func(view map[string]Member) bool { return view["a"].Name == second.serfName })
-	awaitAlive(t, "a b", first, second)
-	select {
-	case <-reported:
-	case <-time.After(wait.Timeout):
-		t.Error("no error was logged")
-	}
+		defer first.Close()
+		time.Sleep(time.Second) // a process is named after the time of its start
+		second := start(t, testConfig(first.Addr()), "a")
+		b := start(t, testConfig(first.Addr()), "b")
+		await(t, b, "the newer of both", func(view map[string]Member) bool { return view["a"].Name == second.serfName })
+		awaitAlive(t, "a b", first, second)
+		select {
+		case <-reported:
+		case <-time.After(wait.Timeout):
+			t.Error("no error was logged")
+		}
+	})
 }
 
 func TestGossipNetworkErrorsAreNotRejections(t *testing.T) {
@@ -470,25 +504,26 @@ func TestAPodNameThatDoesNotFitIsOmitted(t *testing.T) {
 
 func TestAFailedJoinIsClassified(t *testing.T) {
 	t.Parallel()
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // never accepts
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
-	otherName := testConfig()
-	otherName.Cluster = "other"
-	for seed, want := range map[string]JoinOutcome{
-		start(t, testConfig(), "a").Addr(): Joined, start(t, otherName, "b").Addr(): Rejected,
-		"no-such-name": Unresolved, "127.0.0.1:1": Refused, silent.Addr().String(): NoResponse,
-	} {
-		c := testConfig(seed)
-		c.Lookup = func(context.Context, string) ([]string, error) { return nil, &net.DNSError{IsNotFound: true} }
-		g := start(t, c, "c")
-		wait.For(t, "the outcome of the join", func() bool { return g.LastJoin().Outcome != Pending })
-		if got := g.LastJoin(); got.Outcome != want {
-			t.Errorf("%s: got %v, want outcome %d", seed, got, want)
+	memnet.Test(t, func(t *testing.T) {
+		silent, err := memnet.Local(t).Listen("tcp", "127.0.0.1:0") // never accepts
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		defer silent.Close()
+		otherName := testConfig()
+		otherName.Cluster = "other"
+		for seed, want := range map[string]JoinOutcome{
+			start(t, testConfig(), "a").Addr(): Joined, start(t, otherName, "b").Addr(): Rejected,
+			"no-such-name": Unresolved, "127.0.0.1:1": Refused, silent.Addr().String(): NoResponse,
+		} {
+			c := testConfig(seed)
+			g := start(t, c, "c")
+			wait.For(t, "the outcome of the join", func() bool { return g.LastJoin().Outcome != Pending })
+			if got := g.LastJoin(); got.Outcome != want {
+				t.Errorf("%s: got %v, want outcome %d", seed, got, want)
+			}
+		}
+	})
 }
 
 // suspicion returns the packet with which a peer reports that g has missed a probe: memberlist's label header, the type

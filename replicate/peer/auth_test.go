@@ -3,17 +3,10 @@ package peer
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -25,6 +18,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/tlstest"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -32,56 +27,27 @@ import (
 
 // authority is a test CA.
 type authority struct {
-	t    *testing.T
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
+	t  *testing.T
+	ca *tlstest.Cert
 }
 
 func newAuthority(t *testing.T) *authority {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "an authority"}, IsCA: true, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), KeyUsage: x509.KeyUsageCertSign}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &authority{t: t, cert: cert, key: key}
+	return &authority{t, tlstest.NewCA(t, "an authority")}
 }
 
 // issue writes a certificate for the given DNS names into dir.
-func (a *authority) issue(dir string, change func(*x509.Certificate), names ...string) Security {
+func (a *authority) issue(dir string, change tlstest.Option, names ...string) Security {
 	a.t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(2), DNSNames: names, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
+	options := []tlstest.Option{tlstest.Hosts(names...), tlstest.ServerOnly}
 	if change != nil {
-		change(template)
+		options = append(options, change)
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, &key.PublicKey, a.key)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	cert := a.ca.Issue(a.t, "", options...)
 	s := Security{CertFile: filepath.Join(dir, "cert.pem"), KeyFile: filepath.Join(dir, "key.pem"), CAFile: filepath.Join(dir, "ca.pem")}
-	for name, block := range map[string]*pem.Block{
-		s.CertFile: {Type: "CERTIFICATE", Bytes: der}, s.KeyFile: {Type: "PRIVATE KEY", Bytes: pkcs8}, s.CAFile: {Type: "CERTIFICATE", Bytes: a.cert.Raw},
-	} {
+	for name, text := range map[string]string{s.CertFile: cert.PEM(), s.KeyFile: cert.KeyPEM(), s.CAFile: a.ca.PEM()} {
 		// Replace the file, as Kubernetes does when a mounted secret changes.
-		if err := os.WriteFile(name+".new", pem.EncodeToMemory(block), 0o600); err != nil {
+		if err := os.WriteFile(name+".new", []byte(text), 0o600); err != nil {
 			a.t.Fatal(err)
 		}
 		if err := os.Rename(name+".new", name); err != nil {
@@ -135,7 +101,7 @@ func TestPeersWithCertificatesConnect(t *testing.T) {
 // Both sides check that the peer's certificate is signed by the CA and names the cluster.
 func TestWithoutTheRightCertificateNothingIsExchanged(t *testing.T) {
 	ca, other := newAuthority(t), newAuthority(t)
-	past := func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }
+	past := tlstest.Valid(-time.Hour, -time.Minute)
 	for _, test := range []struct {
 		name     string
 		cluster  string // of the peer to be rejected
@@ -397,47 +363,58 @@ func (r recorder) Write(b []byte) (int, error) { r.written.Write(b); return r.Co
 
 // A recorded handshake cannot be replayed.
 func TestAJoinTokenCannotBeReplayed(t *testing.T) {
-	d, written := &peertest.Directory{}, new(bytes.Buffer)
-	p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
-	a := openTestPeer(t, d, func(c *Config, _ *Identity) {
-		c.Security = p.config.Security
-		c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-			return recorder{conn, written}, err
+	memnet.Test(t, func(t *testing.T) {
+		d, written := &peertest.Directory{}, new(bytes.Buffer)
+		p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
+		a := openTestPeer(t, d, func(c *Config, _ *Identity) {
+			c.Security = p.config.Security
+			c.Net = memnet.Hooks{Host: memnet.Local(t), Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+				conn, err := memnet.Local(t).DialContext(ctx, network, addr)
+				return recorder{conn, written}, err
+			}}.Net()
+		})
+		conn, _, err := a.Dial(context.Background(), p.id.Node, KindForward)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = conn.Close()
+		_ = p.nextConn().conn.Close()
+		sendRaw(t, p, written.Bytes())
+		p.rejectedFor(tracing.PeerRejectedGarbage, "tls:") // the recorded records do not decrypt in a new session
+
+		written.Reset()
+		a.auth.offersTLS = false
+		if conn, _, err = a.Dial(context.Background(), p.id.Node, KindForward); err != nil {
+			t.Fatal(err)
+		}
+		_ = conn.Close()
+		_ = p.nextConn().conn.Close()
+		if got := sendRaw(t, p, written.Bytes()); len(got) != 32 {
+			t.Errorf("%d bytes", len(got))
+		}
+		wait.For(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedToken) == 1 })
+		if len(p.accepted) != 0 {
+			t.Error("a connection was accepted")
 		}
 	})
-	conn, _, err := a.Dial(context.Background(), p.id.Node, KindForward)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = conn.Close()
-	_ = p.nextConn().conn.Close()
-	sendRaw(t, p, written.Bytes())
-	p.rejectedFor(tracing.PeerRejectedGarbage, "tls:") // the recorded records do not decrypt in a new session
-
-	written.Reset()
-	a.auth.offersTLS = false
-	if conn, _, err = a.Dial(context.Background(), p.id.Node, KindForward); err != nil {
-		t.Fatal(err)
-	}
-	_ = conn.Close()
-	_ = p.nextConn().conn.Close()
-	if got := sendRaw(t, p, written.Bytes()); len(got) != 32 {
-		t.Errorf("%d bytes", len(got))
-	}
-	wait.For(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedToken) == 1 })
-	if len(p.accepted) != 0 {
-		t.Error("a connection was accepted")
-	}
 }
 
 // Without authentication, only loopback peers are accepted.
 func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 	for _, security := range []Security{{}, {Insecure: true}, {Token: "correct horse"}} {
 		synctest.Test(t, func(t *testing.T) {
-			network, d := &peertest.Network{From: "192.0.2.1:999"}, &peertest.Directory{}
-			a := openTestPeer(t, d, func(c *Config, id *Identity) { on(network, "127.0.0.1:7947")(c, id); c.Security = security })
-			b := openTestPeer(t, d, func(c *Config, id *Identity) { on(network, "192.0.2.2:7947")(c, id); c.Security = security })
+			network, d := memnet.New(), &peertest.Directory{}
+			hostA, hostB := network.AddHost(), network.AddHost()
+			a := openTestPeer(t, d, func(c *Config, id *Identity) { on(hostA, ":7947")(c, id); c.Security = security })
+
+			// To b, a seems to be on loopback, so that only a can refuse the connection.
+			d.Set(a.id.Node, "127.0.0.1:7947")
+			forwarding := memnet.Hooks{Host: hostB, Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+				return hostB.DialContext(ctx, network, strings.Replace(addr, "127.0.0.1", hostA.IP(), 1))
+			}}
+			b := openTestPeer(t, d, func(c *Config, _ *Identity) {
+				c.Bind, c.Net, c.Security = hostB.IP()+":7947", forwarding.Net(), security
+			})
 			open := !security.loopbackOnly()
 			for _, node := range []string{a.id.Node, b.id.Node} {
 				conn, _, err := b.Dial(t.Context(), node, KindForward)
@@ -452,7 +429,7 @@ func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 				_, _ = a.nextConn().conn.Close(), b.nextConn().conn.Close()
 				return
 			}
-			a.rejectedFor(tracing.PeerRejectedAddress, "192.0.2.1", "--join-token", "--peer-cert", "--insecure-peers")
+			a.rejectedFor(tracing.PeerRejectedAddress, hostB.IP(), "--join-token", "--peer-cert", "--insecure-peers")
 			synctest.Wait()
 			if b.metrics.PeerRejections(tracing.PeerRejectedAddress) != 0 { // it was never contacted
 				t.Error("the remote peer was dialed")

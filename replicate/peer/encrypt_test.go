@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -159,10 +160,9 @@ func TestHandshakeFailsIfItIsChangedOnThePath(t *testing.T) {
 	}
 }
 
-// A pipe has no buffer, like the socket of a frozen peer.
 func TestCloseDoesNotWaitForThePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, d := &peertest.Network{}, &peertest.Directory{}
+		network, d := memnet.New().AddHost(), &peertest.Directory{}
 		open := func(addr string) *testPeer {
 			return openTestPeer(t, d, func(c *Config, id *Identity) { on(network, addr)(c, id); withToken(c, id) })
 		}
@@ -172,6 +172,7 @@ func TestCloseDoesNotWaitForThePeer(t *testing.T) {
 			t.Fatal(err)
 		}
 		accepted, start := b.nextConn(), time.Now()
+		network.Network().SetLink(network, network, memnet.Link{Stall: true}) // like the socket of a frozen peer
 		if _ = conn.Close(); time.Since(start) != 0 {
 			t.Errorf("Close took %v", time.Since(start))
 		}

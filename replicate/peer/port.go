@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -47,9 +48,7 @@ type Config struct {
 	// stop or change roles, so a connection that one closes during the handshake is not logged.
 	HasMemberAt func(host string) bool
 
-	// Listen and Dial default to those of package net.
-	Listen func(network, addr string) (net.Listener, error)
-	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
+	Net hostnet.Host
 }
 
 // Handler serves an incoming connection after its handshake. It runs on its own goroutine and must close the
@@ -111,17 +110,8 @@ func Open(c Config) (*Port, error) {
 	if p.auth, err = newAuthenticator(c.Security, own.Cluster, p.config.Logger); err != nil {
 		return nil, err
 	}
-	if p.config.Listen == nil {
-		lc := net.ListenConfig{KeepAliveConfig: keepAlive}
-		lc.SetMultipathTCP(false)
-		p.config.Listen = func(network, addr string) (net.Listener, error) {
-			return lc.Listen(context.Background(), network, addr)
-		}
-	}
-	if p.config.Dial == nil {
-		p.config.Dial = (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext
-	}
-	if p.listener, err = p.config.Listen("tcp", c.Bind); err != nil {
+	p.config.Net = c.Net.WithKeepAlive(keepAlive)
+	if p.listener, err = p.config.Net.Listen("tcp", c.Bind); err != nil {
 		return nil, err
 	}
 	for kind, handler := range c.Handlers {
@@ -464,7 +454,7 @@ func (p *Port) connect(ctx context.Context, addr string, to uuid.UUID, kind Kind
 		p.reportDialError(addr, errUnsecured) // host names are checked after connecting
 		return nil, Identity{}, errUnsecured
 	}
-	raw, err := p.config.Dial(ctx, "tcp", addr)
+	raw, err := p.config.Net.Connect(ctx, "tcp", addr)
 	if err != nil {
 		return nil, Identity{}, err
 	}

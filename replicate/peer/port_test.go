@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
@@ -43,7 +44,7 @@ func openTestPeer(t *testing.T, d *peertest.Directory, change func(*Config, *Ide
 	t.Helper()
 	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(syncbuf.Buffer), accepted: make(chan acceptedConn, 16)}
 	p.id = Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
-	c := Config{Bind: "127.0.0.1:0", Resolve: d.Resolve, Metrics: p.metrics, Logger: slog.New(slog.NewTextHandler(p.log, nil))}
+	c := Config{Bind: "127.0.0.1:0", Net: memnet.Net(t), Resolve: d.Resolve, Metrics: p.metrics, Logger: slog.New(slog.NewTextHandler(p.log, nil))}
 	c.Handlers = map[Kind]Handler{
 		KindForward: func(conn net.Conn, from Identity) { p.accepted <- acceptedConn{conn, from} },
 	}
@@ -231,7 +232,7 @@ func TestDialDetectsDifferentNodeAtAddress(t *testing.T) {
 // sendRaw sends raw bytes to a peer port and returns everything it receives.
 func sendRaw(t *testing.T, p *testPeer, request []byte) []byte {
 	t.Helper()
-	conn, err := net.Dial("tcp", p.Addr().String())
+	conn, err := p.config.Net.Connect(context.Background(), "tcp", p.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -330,18 +331,18 @@ func TestProbeDetectsStoppedNode(t *testing.T) {
 	}
 }
 
-// on attaches a test peer to the network n at addr.
-func on(n *peertest.Network, addr string) func(*Config, *Identity) {
-	return func(c *Config, _ *Identity) { c.Bind, c.Listen, c.Dial = addr, n.Listen, n.Dial }
+// on puts a test peer on a fake host, at addr.
+func on(host *memnet.Host, addr string) func(*Config, *Identity) {
+	return func(c *Config, _ *Identity) { c.Bind, c.Net = addr, host.Net() }
 }
 
 // Each side times out after five seconds, whatever was sent before.
 func TestHandshakeTimesOut(t *testing.T) {
 	for sent := range 6 {
 		synctest.Test(t, func(t *testing.T) {
-			network, d := &peertest.Network{}, &peertest.Directory{}
+			network, d := memnet.New().AddHost(), &peertest.Directory{}
 			p := openTestPeer(t, d, on(network, "127.0.0.1:7947"))
-			conn, err := network.Dial(t.Context(), "tcp", "127.0.0.1:7947")
+			conn, err := network.DialContext(t.Context(), "tcp", "127.0.0.1:7947")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -357,7 +358,7 @@ func TestHandshakeTimesOut(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		network, d := &peertest.Network{}, &peertest.Directory{}
+		network, d := memnet.New().AddHost(), &peertest.Directory{}
 		p := openTestPeer(t, d, on(network, "127.0.0.1:7947"))
 		silent, _ := network.Listen("tcp", "127.0.0.1:7948")
 		defer silent.Close()
@@ -392,10 +393,10 @@ func TestHandshakeTimesOut(t *testing.T) {
 
 func TestIdleConnectionsDoNotLockOutPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, d := &peertest.Network{}, &peertest.Directory{}
+		network, d := memnet.New().AddHost(), &peertest.Directory{}
 		a, b := openTestPeer(t, d, on(network, "127.0.0.1:7947")), openTestPeer(t, d, on(network, "127.0.0.1:7948"))
 		for range maxPendingHandshakes {
-			conn, err := network.Dial(t.Context(), "tcp", "127.0.0.1:7948")
+			conn, err := network.DialContext(t.Context(), "tcp", "127.0.0.1:7948")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -422,7 +423,7 @@ func TestIdleConnectionsDoNotLockOutPeers(t *testing.T) {
 // A burst of peers is served in order.
 func TestTimelyHandshakeIsNotEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, d := &peertest.Network{}, &peertest.Directory{}
+		network, d := memnet.New().AddHost(), &peertest.Directory{}
 		a, b := openTestPeer(t, d, on(network, "127.0.0.1:7947")), openTestPeer(t, d, on(network, "127.0.0.1:7948"))
 		var burst sync.WaitGroup
 		for range 3 * maxPendingHandshakes {
@@ -444,9 +445,9 @@ func TestTimelyHandshakeIsNotEvicted(t *testing.T) {
 // Closing the port must not block callers or leak anything.
 func TestCloseCancelsPendingHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, d := &peertest.Network{}, &peertest.Directory{}
+		network, d := memnet.New().AddHost(), &peertest.Directory{}
 		a, b := openTestPeer(t, d, on(network, "127.0.0.1:7947")), openTestPeer(t, d, on(network, "127.0.0.1:7948"))
-		silent, err := network.Dial(t.Context(), "tcp", "127.0.0.1:7948")
+		silent, err := network.DialContext(t.Context(), "tcp", "127.0.0.1:7948")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -493,12 +494,12 @@ var closedConn = func() net.Conn { c, _ := net.Pipe(); _ = c.Close(); return c }
 func TestADialThatAMemberCancelsIsNotLogged(t *testing.T) {
 	for _, isMember := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			var network peertest.Network
+			network := memnet.New().AddHost()
 			p := openTestPeer(t, new(peertest.Directory), func(c *Config, id *Identity) {
-				on(&network, "127.0.0.1:2")(c, id)
+				on(network, "127.0.0.1:2")(c, id)
 				c.HasMemberAt = func(host string) bool { return isMember && host == "127.0.0.1" }
 			})
-			conn, err := network.Dial(t.Context(), "tcp", "127.0.0.1:2")
+			conn, err := network.DialContext(t.Context(), "tcp", "127.0.0.1:2")
 			if err != nil {
 				t.Fatal(err)
 			}

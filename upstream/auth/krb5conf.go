@@ -136,7 +136,7 @@ func (k *krb5Conf) forClient(keyTypes []int32) *config.Config {
 func resolveKDCs(ctx context.Context, conf *config.Config, realm string) {
 	for i, r := range conf.Realms {
 		if r.Realm == realm {
-			conf.Realms[i].KDC = dns.LookupAll(ctx, r.KDC)
+			conf.Realms[i].KDC = dns.System.LookupAll(ctx, r.KDC)
 		}
 	}
 }

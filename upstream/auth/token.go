@@ -228,6 +228,6 @@ func configureTransport(t *http.Transport) {
 		// A transport lets a dial outlive its request.
 		ctx, cancel := dns.WithTimeout(ctx, fetchTimeout)
 		defer cancel()
-		return dns.Dial(ctx, network, addr)
+		return dns.System.Dial(ctx, network, addr)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -159,7 +160,7 @@ func TestBadCommandLines(t *testing.T) {
 
 func TestListenerOnTheUsualAddressIsRefused(t *testing.T) {
 	addr, _ := startKafka(t)
-	if refuseListener(addr) == nil || refuseListener("127.0.0.1:0") != nil {
+	if refuseListener(hostnet.Host{}, addr) == nil || refuseListener(hostnet.Host{}, "127.0.0.1:0") != nil {
 		t.Error("want an error only for the address that is in use")
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -68,17 +69,17 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 	}
 
 	if !r.options.Force {
-		objections := []error{cleanups.RefuseCompacted(), refuseListener(settings.DefaultOf("listen"))}
+		objections := []error{cleanups.RefuseCompacted(), refuseListener(r.config.Net, settings.DefaultOf("listen"))}
 		p.objections = slices.DeleteFunc(objections, func(err error) bool { return err == nil })
 	}
 	return p, nil
 }
 
 // refuseListener returns an error if an address is in use. The manual has applications hard-code the default one.
-func refuseListener(addr string) error {
+func refuseListener(host hostnet.Host, addr string) error {
 	// Another launcher may be making the same test.
 	for range 3 {
-		if !errors.Is(settings.CheckBind("tcp", addr), syscall.EADDRINUSE) {
+		if !errors.Is(settings.CheckBind(host, "tcp", addr), syscall.EADDRINUSE) {
 			return nil
 		}
 		time.Sleep(50 * time.Millisecond)

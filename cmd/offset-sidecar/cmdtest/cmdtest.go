@@ -11,8 +11,10 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -23,7 +25,7 @@ import (
 // Kafka starts an embedded broker that stops when the test ends.
 func Kafka(t *testing.T, dir string, limit int64) *devkafka.Kafka {
 	t.Helper()
-	k, err := devkafka.Start(loopback.Private(), dir, limit, slog.New(slog.DiscardHandler))
+	k, err := devkafka.Start(memnet.Net(t), loopback.Private(), dir, limit, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +36,8 @@ func Kafka(t *testing.T, dir string, limit int64) *devkafka.Kafka {
 // Client returns a client for a broker or a sidecar. It is closed when the test ends.
 func Client(t *testing.T, addr string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.AllowAutoTopicCreation()}, options...)...)
+	defaults := []kgo.Opt{kgo.SeedBrokers(addr), kgo.Dialer(memnet.Net(t).Connect), kgo.AllowAutoTopicCreation()}
+	c, err := kgo.NewClient(append(defaults, options...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,10 +113,15 @@ func CommitAndFetch(t *testing.T, addr, group, topic string, offset int64, opts 
 	}
 }
 
+// HTTP returns an HTTP client on the test's network.
+func HTTP(t *testing.T) *http.Client {
+	return &http.Client{Transport: admin.DirectTransport(memnet.Net(t))}
+}
+
 // GetJSON decodes the response to a GET request into into, and returns the status code.
 func GetJSON(t *testing.T, url string, into any) int {
 	t.Helper()
-	resp, err := http.Get(url)
+	resp, err := HTTP(t).Get(url)
 	if err != nil {
 		t.Fatal(err)
 	}

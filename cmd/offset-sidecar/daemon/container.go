@@ -16,7 +16,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 )
 
 // In the container image, the sidecar also serves its health checks on an abstract Unix socket. The image's health
@@ -85,7 +84,7 @@ func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.
 				"for a broker on the host; its advertised.listeners must also be reachable from this container")
 	})
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dns.Dial(ctx, network, addr)
+		conn, err := s.config.Net.Dial(ctx, network, addr)
 		host, _, _ := net.SplitHostPort(addr)
 		if err == nil {
 			connected.Store(true)

@@ -11,7 +11,7 @@ import (
 func (s *Sidecar) clientListener() (func(network, addr string) (net.Listener, error), error) {
 	c := s.config.Proxy
 	if c.CertFile == "" {
-		return net.Listen, nil
+		return s.config.Net.Listen, nil
 	}
 	certificate, err := certfile.NewReloader("listener certificate", []string{c.CertFile, c.KeyFile},
 		s.config.ListenCertificate, s.logger)
@@ -24,5 +24,5 @@ func (s *Sidecar) clientListener() (func(network, addr string) (net.Listener, er
 			"host", advertised, "err", err,
 			"hint", "clients that verify host names reject it; set --advertise-clients to a name in the certificate")
 	}
-	return proxy.ListenTLS(net.Listen, certificate.Get), nil
+	return proxy.ListenTLS(s.config.Net.Listen, certificate.Get), nil
 }

@@ -22,11 +22,11 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 
 	p := &s.config.Peers
 	peersOptional := len(p.Join) == 0 && !s.config.IsSet("gossip") && !s.config.IsSet("peer")
-	// Try the ports before replicate binds them. memberlist flattens bind errors to text, which hides their cause.
+	// Try the ports before replicate binds them. A sidecar without peers can do without the default ones.
 	for _, bound := range []struct{ flag, network, addr string }{
 		{"--gossip", "tcp", p.Gossip}, {"--gossip", "udp", p.Gossip}, {"--peer", "tcp", p.Peer},
 	} {
-		err := settings.CheckBind(bound.network, bound.addr)
+		err := settings.CheckBind(s.config.Net, bound.network, bound.addr)
 		if err == nil {
 			continue
 		}

@@ -18,7 +18,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
-	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -154,7 +153,7 @@ func (s *Sidecar) openUpstream() (err error) {
 		Security: s.config.Upstream.Security,
 		Dialer:   s.dialer(),
 		Identify: func(ctx context.Context, addr string) upstream.Diagnosis {
-			server := identify.At(ctx, addr, s.config.Upstream.Security)
+			server := identify.At(ctx, s.config.Net, addr, s.config.Upstream.Security)
 			return upstream.Diagnosis{Cause: server.Problem, Hint: server.Fix, OtherProtocol: server.OtherProtocol}
 		},
 		WriteDeadline: func(ctx context.Context) (time.Time, error) { return s.coordinator().WriteDeadline(ctx) },
@@ -214,10 +213,11 @@ func (s *Sidecar) openProxy() error {
 		ConsumerProtocol: s.offersConsumerProtocol,
 		LastOutage:       lastOutage,
 		Listen:           c.Listen,
+		Net:              s.config.Net,
 		Listener:         listener,
 		AdvertiseHost:    c.AdvertiseHost,
 		Upstream:         s.config.Upstream.Seeds,
-		Dial:             security.Dialer(dns.Dial),
+		Dial:             security.Dialer(s.config.Net.Dial),
 		Authenticate:     login,
 		CheckACLs:        c.CheckACLs,
 		Filter:           c.Filter,
@@ -309,9 +309,9 @@ func (s *Sidecar) listen(setting, addr string) (net.Listener, error) {
 	if addr == "" {
 		return nil, nil
 	}
-	l, err := net.Listen("tcp", addr)
+	l, err := s.config.Net.Listen("tcp", addr)
 	if free := s.fallbackAddr(setting, addr, err); free != "" {
-		l, err = net.Listen("tcp", free)
+		l, err = s.config.Net.Listen("tcp", free)
 	}
 	if err != nil {
 		return nil, settings.BindError("--"+setting, addr, err)

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -43,7 +44,7 @@ type Kafka struct {
 }
 
 // Start starts one broker on addr, which keeps its data in dir, or in memory if dir is empty.
-func Start(addr, dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
+func Start(host hostnet.Host, addr, dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
 	k := &Kafka{logger: logger, dataLimit: limit, trimNeeded: make(chan struct{}, 1)}
 	options := []kfake.Opt{
 		kfake.NumBrokers(1),
@@ -52,7 +53,7 @@ func Start(addr, dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
 		kfake.DefaultNumPartitions(Partitions),
 		kfake.MaxVersions(kafkaVersions()),
 		kfake.BrokerConfigs(map[string]string{"log.segment.bytes": fmt.Sprint(segmentBytes)}),
-		kfake.ListenFn(func(_, _ string) (net.Listener, error) { return k.listen(addr) }),
+		kfake.ListenFn(func(_, _ string) (net.Listener, error) { return k.listen(host, addr) }),
 	}
 	if dir != "" {
 		options = append(options, kfake.DataDir(dir))
@@ -62,7 +63,8 @@ func Start(addr, dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
 		return nil, fmt.Errorf("starting the embedded Kafka: %w", err)
 	}
 	k.Cluster = cluster
-	k.client, err = kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.ClientID("offset-sidecar-dev"))
+	k.client, err = kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.ClientID("offset-sidecar-dev"),
+		kgo.Dialer(host.Connect))
 	if err != nil {
 		cluster.Close()
 		return nil, fmt.Errorf("starting the embedded Kafka: %w", err)
@@ -190,8 +192,8 @@ func (k *Kafka) measureUsage(ctx context.Context) (partitions []partitionUsage, 
 	return partitions, total, nil
 }
 
-func (k *Kafka) listen(addr string) (net.Listener, error) {
-	l, err := net.Listen("tcp", addr)
+func (k *Kafka) listen(host hostnet.Host, addr string) (net.Listener, error) {
+	l, err := host.Listen("tcp", addr)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -39,9 +40,9 @@ type Identity struct {
 }
 
 // At identifies the server at addr. It tries the Kafka protocol first, then TLS and HTTP.
-func At(ctx context.Context, addr string, security *auth.Config) Identity {
+func At(ctx context.Context, from hostnet.Host, addr string, security *auth.Config) Identity {
 	host, _, _ := net.SplitHostPort(addr)
-	conn, err := Dial(ctx, addr, security)
+	conn, err := Dial(ctx, from, addr, security)
 	if err != nil {
 		return Unreachable(host, err)
 	}
@@ -55,24 +56,24 @@ func At(ctx context.Context, addr string, security *auth.Config) Identity {
 			}
 			return Identity{Kafka: true}
 		}
-		return Identity{Kafka: true, SASL: saslMechanisms(ctx, addr, conn, security)}
+		return Identity{Kafka: true, SASL: saslMechanisms(ctx, from, addr, conn, security)}
 	}
 	switch {
 	case isTLSAlert(err):
 		return Unreachable(host, err)
-	case speaksTLS(ctx, addr, host):
+	case speaksTLS(ctx, from, addr, host):
 		return Identity{
 			OtherProtocol: true,
 			Problem:       "the server requires TLS",
 			Fix:           "set security.protocol=SSL, or SASL_SSL with credentials, in the --upstream-config file",
 		}
-	case SidecarHTTPFlag(ctx, addr) != "":
+	case SidecarHTTPFlag(ctx, from, addr) != "":
 		return Identity{
 			OtherProtocol: true,
-			Problem:       "this is a sidecar's " + SidecarHTTPFlag(ctx, addr) + " port",
+			Problem:       "this is a sidecar's " + SidecarHTTPFlag(ctx, from, addr) + " port",
 			Fix:           "use a Kafka port: a broker's (usually 9092) or a sidecar's --listen (usually 19092)",
 		}
-	case speaksHTTP(ctx, addr):
+	case speaksHTTP(ctx, from, addr):
 		return Identity{
 			OtherProtocol: true,
 			Problem:       "this is an HTTP server",
@@ -128,10 +129,10 @@ func loginFailure(err error, security *auth.Config) Identity {
 }
 
 // Dial connects to addr within Timeout of looking it up.
-func Dial(ctx context.Context, addr string, security *auth.Config) (net.Conn, error) {
+func Dial(ctx context.Context, from hostnet.Host, addr string, security *auth.Config) (net.Conn, error) {
 	ctx, cancel := dns.WithTimeout(ctx, Timeout)
 	defer cancel()
-	return security.Dialer(dns.Dial)(ctx, "tcp", addr)
+	return security.Dialer(from.Dial)(ctx, "tcp", addr)
 }
 
 // Unreachable explains a dial error.
@@ -213,13 +214,15 @@ func roundTrip(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
 
 // saslMechanisms returns the mechanisms of a broker that requires a login, or nil. Such a broker closes the connection
 // on an unauthenticated request, and lists its mechanisms in response to a handshake for an unknown one.
-func saslMechanisms(ctx context.Context, addr string, conn net.Conn, security *auth.Config) []string {
+func saslMechanisms(
+	ctx context.Context, from hostnet.Host, addr string, conn net.Conn, security *auth.Config,
+) []string {
 	plain := kmsg.NewPtrMetadataRequest()
 	plain.Version, plain.Topics = 1, []kmsg.MetadataRequestTopic{}
 	if _, err := roundTrip(conn, plain); err == nil {
 		return nil
 	}
-	conn, err := Dial(ctx, addr, security)
+	conn, err := Dial(ctx, from, addr, security)
 	if err != nil {
 		return nil
 	}
@@ -235,8 +238,8 @@ func saslMechanisms(ctx context.Context, addr string, conn net.Conn, security *a
 }
 
 // speaksTLS reports whether a TLS server responds, even if only with an alert.
-func speaksTLS(ctx context.Context, addr, host string) bool {
-	conn, err := Dial(ctx, addr, nil)
+func speaksTLS(ctx context.Context, from hostnet.Host, addr, host string) bool {
+	conn, err := Dial(ctx, from, addr, nil)
 	if err != nil {
 		return false
 	}
@@ -257,8 +260,8 @@ func isTLSAlert(err error) bool {
 	return errors.As(err, &remote) && remote.Op == tlsAlertOp
 }
 
-func speaksHTTP(ctx context.Context, addr string) bool {
-	conn, err := Dial(ctx, addr, nil)
+func speaksHTTP(ctx context.Context, from hostnet.Host, addr string) bool {
+	conn, err := Dial(ctx, from, addr, nil)
 	if err != nil {
 		return false
 	}
@@ -273,14 +276,14 @@ func speaksHTTP(ctx context.Context, addr string) bool {
 }
 
 // SidecarHTTPFlag returns "--http" or "--admin" if addr is that listener of a sidecar, and "" otherwise.
-func SidecarHTTPFlag(ctx context.Context, addr string) string {
+func SidecarHTTPFlag(ctx context.Context, from hostnet.Host, addr string) string {
 	ctx, cancel := dns.WithTimeout(ctx, Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/", nil)
 	if err != nil {
 		return ""
 	}
-	resp, err := admin.DirectTransport.RoundTrip(req)
+	resp, err := admin.DirectTransport(from).RoundTrip(req)
 	if err != nil {
 		return ""
 	}

@@ -7,6 +7,8 @@ import (
 	"net"
 	"strings"
 	"syscall"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 )
 
 // BootstrapEnvVars are the variables from which applications commonly read bootstrap.servers: the first in Quarkus,
@@ -49,15 +51,15 @@ func BindError(flag, addr string, err error) error {
 }
 
 // CheckBind binds addr and frees it again. network is "tcp" or "udp".
-func CheckBind(network, addr string) error {
+func CheckBind(host hostnet.Host, network, addr string) error {
 	if network == "udp" {
-		l, err := net.ListenPacket(network, addr)
+		l, err := host.ListenPacket(network, addr)
 		if err == nil {
 			err = l.Close()
 		}
 		return err
 	}
-	l, err := net.Listen(network, addr)
+	l, err := host.Listen(network, addr)
 	if err == nil {
 		err = l.Close()
 	}
@@ -114,7 +116,7 @@ func PortOf(addr string) string {
 // AdvertisesLocalhost reports whether clients must use the name localhost instead of 127.0.0.1. On a host that has only
 // IPv6 besides loopback, librdkafka cannot resolve an IPv4 address, because it asks getaddrinfo for AI_ADDRCONFIG.
 func (c *Config) AdvertisesLocalhost() bool {
-	addrs, _ := net.InterfaceAddrs()
+	addrs, _ := c.Net.InterfaceAddrs()
 	return c.advertisesLocalhostOn(addrs)
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
@@ -32,6 +33,7 @@ type Config struct {
 	MaxDrain  time.Duration // how long clients may stay after SIGTERM
 	Memory    int64         // memory limit in bytes, or 0; has no flag, see daemon.ApplyMemoryLimit
 	FreePorts bool          // a free port replaces a default one that is in use; has no flag
+	Net       hostnet.Host  // has no flag
 
 	Namespace  string
 	Kubernetes string // hash of --kubernetes-ca, or ""

@@ -12,6 +12,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
@@ -181,7 +183,7 @@ func TestWildcardGossipAdvertisesSoleAddress(t *testing.T) {
 		{PeersConfig{Gossip: "127.0.0.1:1", Advertise: "localhost"}, nets(), "127.0.0.1", ""},
 		{PeersConfig{Gossip: "127.0.0.1:1", Advertise: "nowhere.invalid"}, nets(), "", "--advertise nowhere.invalid"},
 	} {
-		got, err := c.config.advertiseAddr(c.has)
+		got, err := c.config.advertiseAddr(hostnet.On(interfaces{memnet.New().AddHost(), c.has}))
 		if got != c.want || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%+v: %q %v", c.config, got, err)
 		}
@@ -210,3 +212,11 @@ func TestBoolAcceptsCommonSpellings(t *testing.T) {
 		}
 	}
 }
+
+// interfaces is a host that lists other addresses than its own.
+type interfaces struct {
+	*memnet.Host
+	list func() ([]net.Addr, error)
+}
+
+func (i interfaces) InterfaceAddrs() ([]net.Addr, error) { return i.list() }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
@@ -75,7 +76,7 @@ func (c *Config) ResolvePeers(lookup func(string) (string, bool)) error {
 			p.Machine = name
 		}
 	}
-	if p.podIP != "" && slices.ContainsFunc(p.Join, mayBeRemote) {
+	if p.podIP != "" && slices.ContainsFunc(p.Join, c.mayBeRemote) {
 		if !c.IsSet("gossip") {
 			p.Gossip = net.JoinHostPort(p.podIP, PortOf(defaultGossip))
 		}
@@ -171,7 +172,7 @@ func (c *Config) validatePeers() error {
 			return err
 		}
 	}
-	if err := p.validateReachable(); err != nil {
+	if err := c.validateReachable(); err != nil {
 		return err
 	}
 	return p.validateSecurity()
@@ -228,7 +229,8 @@ func CheckWritable(dir string) error {
 }
 
 // validateReachable rejects a sidecar that joins remote peers but listens or advertises only on loopback.
-func (p *PeersConfig) validateReachable() error {
+func (c *Config) validateReachable() error {
+	p := &c.Peers
 	bound := []struct{ flag, addr string }{{"--gossip", p.Gossip}, {"--peer", p.Peer}}
 	if p.Advertise != "" {
 		bound = append(bound, struct{ flag, addr string }{"--advertise", net.JoinHostPort(p.Advertise, "0")})
@@ -238,7 +240,7 @@ func (p *PeersConfig) validateReachable() error {
 		if !IsLoopback(host) {
 			continue
 		}
-		i := slices.IndexFunc(p.Join, mayBeRemote)
+		i := slices.IndexFunc(p.Join, c.mayBeRemote)
 		if i < 0 {
 			return nil
 		}
@@ -284,20 +286,20 @@ func (p *PeersConfig) validateSecurity() error {
 }
 
 // mayBeRemote reports whether addr is on another machine or does not resolve yet.
-func mayBeRemote(addr string) bool {
+func (c *Config) mayBeRemote(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	if IsLoopback(host) || net.ParseIP(host) != nil {
 		return !IsLoopback(host)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), loopbackLookupTimeout)
 	defer cancel()
-	found, err := net.DefaultResolver.LookupHost(ctx, host)
+	found, err := c.Net.LookupHost(ctx, host)
 	return err != nil || slices.ContainsFunc(found, func(ip string) bool { return !IsLoopback(ip) })
 }
 
 // advertiseAddr returns the IP address to advertise to peers: --advertise if set, and for a wildcard --gossip either
 // $POD_IP or the machine's only address. It returns "" if the bound address should be used.
-func (p *PeersConfig) advertiseAddr(interfaces func() ([]net.Addr, error)) (string, error) {
+func (p *PeersConfig) advertiseAddr(local hostnet.Host) (string, error) {
 	if host, _, _ := net.SplitHostPort(p.Gossip); p.Advertise == "" && !isWildcard(host) {
 		return "", nil
 	}
@@ -305,14 +307,14 @@ func (p *PeersConfig) advertiseAddr(interfaces func() ([]net.Addr, error)) (stri
 		return p.podIP, nil
 	}
 	if p.Advertise == "" {
-		return soleInterfaceAddr(p.Gossip, interfaces)
+		return soleInterfaceAddr(p.Gossip, local.InterfaceAddrs)
 	}
 	if net.ParseIP(p.Advertise) != nil {
 		return p.Advertise, nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), dns.LookupTimeout)
 	defer cancel()
-	found, err := net.DefaultResolver.LookupHost(ctx, p.Advertise)
+	found, err := local.LookupHost(ctx, p.Advertise)
 	if err != nil {
 		return "", fmt.Errorf("--advertise %s: %w", p.Advertise, err)
 	}
@@ -359,7 +361,7 @@ func (c *Config) ClusterConfig() (*replicate.ClusterConfig, error) {
 	if p.Gossip == "" {
 		return nil, nil
 	}
-	advertise, err := p.advertiseAddr(net.InterfaceAddrs)
+	advertise, err := p.advertiseAddr(c.Net)
 	if err != nil {
 		return nil, err
 	}
@@ -392,5 +394,6 @@ func (c *Config) ClusterConfig() (*replicate.ClusterConfig, error) {
 		Version:         c.Version,
 		ClientACLs:      c.Proxy.CheckACLs,
 		Security:        security,
+		Net:             c.Net,
 	}, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/urfave/cli/v2"
@@ -26,7 +27,8 @@ type Program struct {
 	Lookup         func(string) (string, bool) // looks up an environment variable
 	Environ        func() []string             // returns the whole environment
 	Signals        <-chan os.Signal
-	Notify         func() // if not nil, starts the delivery to Signals
+	Notify         func()       // if not nil, starts the delivery to Signals
+	Net            hostnet.Host // all listening, dialing and lookups
 
 	args        []string
 	leadingArgs []string // positional arguments that preceded some flags
@@ -102,6 +104,7 @@ func (c *Invocation) LoadSettings(command string, afterFlags ...settings.Source)
 		return nil, exit.UsageError(err)
 	}
 	config.Version = c.Version
+	config.Net = c.Net
 	return config, nil
 }
 

@@ -22,7 +22,8 @@ import (
 
 // Connect connects to --upstream with the sidecar's login.
 func Connect(ctx context.Context, config *settings.Config) (*remote.Kafka, error) {
-	return remote.Connect(ctx, "--upstream", strings.Join(config.Upstream.Seeds, ","), config.Upstream.Security)
+	seeds := strings.Join(config.Upstream.Seeds, ",")
+	return remote.Connect(ctx, config.Net, "--upstream", seeds, config.Upstream.Security)
 }
 
 // Identify checks that the partitions exist, and that no topic has been recreated. It returns the ranges with the topic

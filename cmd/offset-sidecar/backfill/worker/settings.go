@@ -50,6 +50,7 @@ func LoadSettings(c *subcommand.Invocation) (*settings.Config, error) {
 		return nil, exit.UsageError(err)
 	}
 	config.Version = c.Version
+	config.Net = c.Net
 	config.Peers = settings.PeersConfig{}
 
 	if len(config.Upstream.Seeds) == 0 {

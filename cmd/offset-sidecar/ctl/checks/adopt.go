@@ -113,7 +113,7 @@ func Adoption(
 	ctx context.Context, config *settings.Config, sidecarClient *remote.Kafka, group string,
 ) (*AdoptionStatus, error) {
 	seeds := strings.Join(config.Upstream.Seeds, ",")
-	upstreamClient, err := remote.Connect(ctx, "--upstream", seeds, config.Upstream.Security)
+	upstreamClient, err := remote.Connect(ctx, config.Net, "--upstream", seeds, config.Upstream.Security)
 	if err != nil {
 		return nil, fmt.Errorf("%w; %s", err, execHint)
 	}

@@ -90,7 +90,7 @@ func Doctor(c *subcommand.Invocation) error {
 		return err
 	}
 	d := &doctor{config: config, groups: c.StringSlice("group"), Diagnosis: Diagnosis{OK: true}}
-	d.sidecarStatus, d.statusErr = fetchStatus(config.Admin.Admin)
+	d.sidecarStatus, d.statusErr = fetchStatus(config.Net, config.Admin.Admin)
 	s := d.sidecarStatus
 	if s != nil && c.String("config") == "" && (!config.IsSet("cluster") || config.Cluster == s.Cluster) {
 		// Use the running sidecar's settings: a shell in its container does not know its flags.
@@ -240,7 +240,7 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 	var sasl []string
 	found := make([]identify.Identity, len(d.config.Upstream.Seeds))
 	for i, addr := range d.config.Upstream.Seeds {
-		found[i] = identify.At(ctx, addr, d.config.Upstream.Security)
+		found[i] = identify.At(ctx, d.config.Net, addr, d.config.Upstream.Security)
 		if found[i].Kafka {
 			reachable = append(reachable, addr)
 			sasl = append(sasl, found[i].SASL...)
@@ -266,7 +266,8 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 		return
 	}
 	var err error
-	d.kafka, err = remote.Connect(ctx, "--upstream", strings.Join(reachable, ","), d.config.Upstream.Security)
+	seeds := strings.Join(reachable, ",")
+	d.kafka, err = remote.Connect(ctx, d.config.Net, "--upstream", seeds, d.config.Upstream.Security)
 	if err == nil {
 		d.brokers, err = fetchBrokerInfo(ctx, d.kafka)
 	}
@@ -290,7 +291,7 @@ func (d *doctor) checkBrokers(ctx context.Context) {
 	bad := false
 	for _, b := range meta.Brokers[:min(len(meta.Brokers), maxProbedAddrs)] {
 		addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
-		if server := identify.At(ctx, addr, d.config.Upstream.Security); !server.Kafka {
+		if server := identify.At(ctx, d.config.Net, addr, d.config.Upstream.Security); !server.Kafka {
 			bad = true
 			if !server.LoginFailed {
 				server.Fix = "the broker's advertised.listeners must be reachable from this host; " + server.Fix
@@ -439,7 +440,7 @@ func (d *doctor) checkPorts() {
 
 		isForPeers := flag == "--gossip" || flag == "--peer"
 		isOptional := isForPeers && len(d.config.Peers.Join) == 0 && !d.config.IsSet(strings.TrimPrefix(flag, "--"))
-		err := settings.CheckBind(network, addr)
+		err := settings.CheckBind(d.config.Net, network, addr)
 		switch {
 		case err == nil:
 			free = append(free, addr)
@@ -484,7 +485,7 @@ func (d *doctor) checkPeers(ctx context.Context) {
 	for _, join := range d.config.Peers.Join {
 		host, port, _ := net.SplitHostPort(join)
 		lookupCtx, cancel := context.WithTimeout(ctx, dns.LookupTimeout)
-		found, err := net.DefaultResolver.LookupHost(lookupCtx, host)
+		found, err := d.config.Net.LookupHost(lookupCtx, host)
 		cancel()
 		if err != nil {
 			server := identify.Unreachable(host, err)
@@ -498,7 +499,7 @@ func (d *doctor) checkPeers(ctx context.Context) {
 			if settings.SameListener(addr, d.config.Peers.Gossip) {
 				continue // ourselves
 			}
-			if conn, err := identify.Dial(ctx, addr, nil); err == nil {
+			if conn, err := identify.Dial(ctx, d.config.Net, addr, nil); err == nil {
 				// Without the label, the peer would log an unknown client.
 				_ = memberlist.AddLabelHeaderToStream(conn, d.config.Cluster)
 				_ = conn.Close()

@@ -155,7 +155,7 @@ func (d *doctor) runningGroups() map[string]bool {
 		return relayed
 	}
 	var all report.List
-	if admin.FetchJSON(d.config.Admin.Admin, "/groups?format=json", &all) == nil {
+	if admin.FetchJSON(d.config.Net, d.config.Admin.Admin, "/groups?format=json", &all) == nil {
 		for _, g := range all.Groups {
 			relayed[g.Group] = g.Home != ownership.Local.String()
 		}

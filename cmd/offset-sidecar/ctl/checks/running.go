@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 )
 
 // The functions in this file fill in missing flags by querying the running sidecar.
@@ -20,7 +21,7 @@ func ConfigWithUpstream(c *subcommand.Invocation) (*settings.Config, error) {
 	if err != nil || len(config.Upstream.Seeds) > 0 {
 		return config, err
 	}
-	running, err := runningSource(config.Admin.Admin)
+	running, err := runningSource(c.Net, config.Admin.Admin)
 	if err != nil {
 		return nil, exit.UsageError(fmt.Errorf(
 			"--upstream HOST:PORT is missing, and cannot be read from a sidecar at --admin %s: %w; %s",
@@ -30,9 +31,9 @@ func ConfigWithUpstream(c *subcommand.Invocation) (*settings.Config, error) {
 }
 
 // runningSource returns a Source for the upstream settings of the sidecar at addr.
-func runningSource(addr string) (settings.Source, error) {
+func runningSource(from hostnet.Host, addr string) (settings.Source, error) {
 	var running status.Sidecar
-	if err := admin.FetchJSON(addr, "/status", &running); err != nil {
+	if err := admin.FetchJSON(from, addr, "/status", &running); err != nil {
 		return settings.Source{}, err
 	}
 	known := map[string]string{"upstream": strings.Join(running.Upstream.Seeds, ",")}
@@ -50,12 +51,12 @@ const execHint = "if the sidecar is in a pod, run this command there: " +
 	"'kubectl exec POD -c offset-sidecar -- /offset-sidecar …'"
 
 // fetchStatus returns the status of the sidecar at the admin address addr, or nil if there is none.
-func fetchStatus(addr string) (*status.Sidecar, error) {
+func fetchStatus(from hostnet.Host, addr string) (*status.Sidecar, error) {
 	if addr == "" || settings.PortOf(addr) == "0" {
 		return nil, nil
 	}
 	var s status.Sidecar
-	if err := admin.FetchJSON(addr, "/status", &s); err != nil || s.NodeID == "" {
+	if err := admin.FetchJSON(from, addr, "/status", &s); err != nil || s.NodeID == "" {
 		return nil, err
 	}
 	return &s, nil

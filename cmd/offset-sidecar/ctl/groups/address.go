@@ -77,7 +77,7 @@ func bootstrapGroups(ctx context.Context, c *subcommand.Invocation) (*kafkaClien
 	if namesClientPort || !namesAdminPort {
 		return k, connectErr
 	}
-	sidecar := sidecarAt(config.Admin.Admin)
+	sidecar := sidecarAt(config.Net, config.Admin.Admin)
 	if sidecar == nil {
 		return k, connectErr
 	}
@@ -186,7 +186,7 @@ func (k *kafkaClient) useAdmin(
 
 // findAdmin looks for an older sidecar's admin port at the configured address, and makes k use it.
 func (k *kafkaClient) findAdmin(ctx context.Context, c *subcommand.Invocation) error {
-	if sidecar := sidecarAt(k.AdminAddr); sidecar != nil {
+	if sidecar := sidecarAt(k.Net, k.AdminAddr); sidecar != nil {
 		if err := k.useAdmin(ctx, c, sidecar, sameSidecar); err == nil {
 			return nil
 		}

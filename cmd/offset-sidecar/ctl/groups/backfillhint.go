@@ -65,7 +65,7 @@ func (k *kafkaClient) upstreamFlags(ctx context.Context, c *subcommand.Invocatio
 		return flags
 	}
 
-	sidecar := sidecarAt(k.AdminAddr)
+	sidecar := sidecarAt(k.Net, k.AdminAddr)
 	if sidecar == nil || (!k.adminMatches && sidecar.NodeID != connected.NodeID) {
 		return unknown
 	}

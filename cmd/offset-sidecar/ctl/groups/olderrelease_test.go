@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,7 +31,7 @@ func TestOlderSidecarThatRefusesAMigrationIsNotMistakenForKafka(t *testing.T) {
 		resp.Resources = append(resp.Resources, result)
 		return resp, nil, true
 	})
-	k, err := newClient(remote.Connect(t.Context(), "--bootstrap", older.ListenAddrs()[0], nil))
+	k, err := newClient(remote.Connect(t.Context(), memnet.Net(t), "--bootstrap", older.ListenAddrs()[0], nil))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -70,7 +71,7 @@ func (k *kafkaClient) isOlderSidecar(ctx context.Context, id string) (bool, erro
 	// In front of a broker that lacks those requests, an older sidecar lacks them too. Only its ports reveal it.
 	if k.predatesControl(ctx) {
 		metadata, _ := k.BrokerMetadata(ctx)
-		sidecar := sidecarAt(k.AdminAddr)
+		sidecar := sidecarAt(k.Net, k.AdminAddr)
 		return sidecar != nil && servesPorts(sidecar, metadata.Brokers), nil
 	}
 
@@ -101,9 +102,9 @@ func (k *kafkaClient) queryOwners(ctx context.Context, ids ...string) (owners ma
 }
 
 // sidecarAt returns the status of the sidecar at an admin address, or nil if none responds there.
-func sidecarAt(adminAddr string) *status.Sidecar {
+func sidecarAt(from hostnet.Host, adminAddr string) *status.Sidecar {
 	var sidecar status.Sidecar
-	if err := admin.FetchJSON(adminAddr, "/status", &sidecar); err != nil {
+	if err := admin.FetchJSON(from, adminAddr, "/status", &sidecar); err != nil {
 		return nil
 	}
 	return &sidecar

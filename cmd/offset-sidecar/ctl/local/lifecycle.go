@@ -90,8 +90,8 @@ func readinessCheck(c *subcommand.Invocation) (func(context.Context) error, erro
 		if addrErr != nil {
 			return addrErr
 		}
-		if err := checkReady(ctx, admin.DirectTransport, addr); err != nil {
-			if wrongPort := remote.WrongPortError("--http", addr, err); wrongPort != nil {
+		if err := checkReady(ctx, admin.DirectTransport(c.Net), addr); err != nil {
+			if wrongPort := remote.WrongPortError(c.Net, "--http", addr, err); wrongPort != nil {
 				return wrongPort
 			}
 			if remote.RefusedLocally(addr, err) && !c.IsSet("http") { // a pod's postStart hook sets it

@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"go.yaml.in/yaml/v3"
 )
@@ -74,9 +75,9 @@ func Get(c *subcommand.Invocation, route string) (Response, error) {
 	if err != nil {
 		return Response{}, err
 	}
-	body, err := admin.Fetch("http://" + addr + route)
+	body, err := admin.Fetch(c.Net, "http://"+addr+route)
 	if err != nil {
-		return Response{}, adminError(addr, err)
+		return Response{}, adminError(c.Net, addr, err)
 	}
 	return Response{"--admin " + addr, body}, nil
 }
@@ -114,12 +115,12 @@ func adminAddr(c *subcommand.Invocation) (string, error) {
 }
 
 // adminError explains a failed request to the admin API.
-func adminError(addr string, err error) error {
+func adminError(from hostnet.Host, addr string, err error) error {
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return fmt.Errorf("cannot reach a sidecar at --admin %s; check that it is running and uses this address (%w)%s",
 			addr, err, ForwardHint("its admin port", settings.PortOf(addr)))
 	}
-	if wrongPort := WrongPortError("--admin", addr, err); wrongPort != nil {
+	if wrongPort := WrongPortError(from, "--admin", addr, err); wrongPort != nil {
 		return wrongPort
 	}
 	if status := notFound(err); status != nil && !status.NoSuchRoute() {
@@ -143,19 +144,19 @@ func notFound(err error) *admin.StatusError {
 
 // WrongPortError returns an explanation if addr, given for flag, is a different port of a sidecar or a Kafka port.
 // Otherwise it returns nil.
-func WrongPortError(flag, addr string, err error) error {
+func WrongPortError(from hostnet.Host, flag, addr string, err error) error {
 	if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && notFound(err) == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), identify.Timeout)
 	defer cancel()
 	var actual string
-	switch listener := identify.SidecarHTTPFlag(ctx, addr); {
+	switch listener := identify.SidecarHTTPFlag(ctx, from, addr); {
 	case listener == flag:
 		return nil
 	case listener != "":
 		actual = "a sidecar's " + listener + " port"
-	case identify.At(ctx, addr, nil).Kafka:
+	case identify.At(ctx, from, addr, nil).Kafka:
 		actual = "a port for Kafka clients"
 	default:
 		return nil
@@ -178,16 +179,16 @@ func Post(c *subcommand.Invocation, route string) error {
 	}
 	req.Header.Set(admin.ActionHeader, c.Command.Name)
 	req.Header.Set("User-Agent", c.CommandPath())
-	resp, err := admin.DirectTransport.RoundTrip(req)
+	resp, err := admin.DirectTransport(c.Net).RoundTrip(req)
 	switch {
 	case ctx.Err() != nil:
 		return errors.New("interrupted; the sidecar continues the operation")
 	case err != nil:
-		return adminError(addr, err)
+		return adminError(c.Net, addr, err)
 	}
 	body, err := admin.ReadResponse(resp)
 	if err != nil {
-		return adminError(addr, err)
+		return adminError(c.Net, addr, err)
 	}
 	phrase.Fprintf(c.Stdout, "%s\n", strings.TrimSpace(string(body)))
 	return nil

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kfake"
 )
@@ -13,7 +14,7 @@ import (
 func TestEachGroupGetsItsOwnPartOfABatch(t *testing.T) {
 	cluster := kfake.MustCluster(kfake.NumBrokers(3), kfake.SeedTopics(1, "t"))
 	defer cluster.Close()
-	k, err := Connect(t.Context(), "--bootstrap", cluster.ListenAddrs()[0], nil)
+	k, err := Connect(t.Context(), memnet.Net(t), "--bootstrap", cluster.ListenAddrs()[0], nil)
 	if err != nil {
 		t.Fatal(err)
 	}

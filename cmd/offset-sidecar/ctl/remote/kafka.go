@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -64,11 +65,12 @@ type Kafka struct {
 	Raw   *Client
 	Label string // "--bootstrap 127.0.0.1:19092"
 
-	AdminAddr string // admin address of the local sidecar, which may not be the one connected to
+	AdminAddr string       // admin address of the local sidecar, which may not be the one connected to
+	Net       hostnet.Host // from which it connects
 }
 
 // Connect returns a client after checking that a broker responds at addrs. A nil security means no TLS and no SASL.
-func Connect(ctx context.Context, flag, addrs string, security *auth.Config) (*Kafka, error) {
+func Connect(ctx context.Context, from hostnet.Host, flag, addrs string, security *auth.Config) (*Kafka, error) {
 	var seeds []string
 	if err := settings.ParseHostPorts(&seeds, addrs); err != nil {
 		return nil, exit.UsageError(fmt.Errorf("%s: %w", flag, err))
@@ -77,7 +79,7 @@ func Connect(ctx context.Context, flag, addrs string, security *auth.Config) (*K
 		return nil, exit.UsageError(fmt.Errorf("%s HOST:PORT is missing", flag))
 	}
 
-	k := &Kafka{Label: flag + " " + addrs}
+	k := &Kafka{Label: flag + " " + addrs, Net: from}
 	list := &seedList{addrs: seeds, opts: clientOpts(security, k.dialer(flag, seeds))}
 	seed, err := list.firstToRespond(ctx)
 	if err != nil {
@@ -113,7 +115,7 @@ func (k *Kafka) lookUpBrokers(ctx context.Context) {
 	for _, b := range resp.Brokers {
 		addrs = append(addrs, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
 	}
-	dns.LookupAll(ctx, addrs)
+	k.Net.LookupAll(ctx, addrs)
 }
 
 func clientOpts(security *auth.Config, dial auth.DialFunc) []kgo.Opt {
@@ -135,7 +137,7 @@ func (k *Kafka) dialer(flag string, seeds []string) auth.DialFunc {
 		ctx, cancel := dns.WithTimeout(ctx, connectTimeout)
 		defer cancel()
 
-		conn, err := dns.Dial(ctx, network, addr)
+		conn, err := k.Net.Dial(ctx, network, addr)
 		if err == nil || slices.Contains(seeds, addr) {
 			return conn, err
 		}
@@ -150,7 +152,7 @@ func (k *Kafka) dialer(flag string, seeds []string) auth.DialFunc {
 
 // connectError probes a seed to explain why connecting to it has failed.
 func (k *Kafka) connectError(ctx context.Context, flag, seed string, security *auth.Config, err error) error {
-	server := identify.At(ctx, seed, security)
+	server := identify.At(ctx, k.Net, seed, security)
 	fix := strings.NewReplacer("--upstream-config", configFlags[flag], "--upstream", flag).Replace(server.Fix)
 	if flag == "--bootstrap" && RefusedLocally(seed, err) {
 		fix += ForwardHint("this port", settings.PortOf(seed)) +
@@ -177,7 +179,9 @@ func (k *Kafka) WithClientID(id string) (*Kafka, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Kafka{Client: kadm.NewClient(client.Client), Raw: client, Label: k.Label, AdminAddr: k.AdminAddr}, nil
+	other := *k
+	other.Client, other.Raw = kadm.NewClient(client.Client), client
+	return &other, nil
 }
 
 // ConnectWithFile is Connect with the properties file that belongs to flag, if one is set.
@@ -188,7 +192,7 @@ func ConnectWithFile(ctx context.Context, c *subcommand.Invocation, flag, addrs 
 			return nil, exit.UsageError(fmt.Errorf("%s %q: %w", configFlags[flag], path, err))
 		}
 	}
-	return Connect(ctx, flag, addrs, security)
+	return Connect(ctx, c.Net, flag, addrs, security)
 }
 
 // Bootstrap connects to --bootstrap, which defaults to the local sidecar's --listen.

@@ -7,7 +7,9 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -23,8 +25,8 @@ func TestRefusedConnectionsNameThePortsToForward(t *testing.T) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
-	expect(adminError("127.0.0.1:19091", syscall.ECONNREFUSED), "19091")
-	_, err = Connect(t.Context(), "--bootstrap", fmt.Sprint("127.0.0.1:", closed), nil)
+	expect(adminError(hostnet.Host{}, "127.0.0.1:19091", syscall.ECONNREFUSED), "19091")
+	_, err = Connect(t.Context(), memnet.Net(t), "--bootstrap", fmt.Sprint("127.0.0.1:", closed), nil)
 	expect(err, fmt.Sprint(closed))
 
 	sidecar := kfake.MustCluster(kfake.NumBrokers(1))
@@ -44,7 +46,7 @@ func TestRefusedConnectionsNameThePortsToForward(t *testing.T) {
 		return resp, nil, true
 	})
 	addr := sidecar.ListenAddrs()[0]
-	k, err := Connect(t.Context(), "--bootstrap", addr, nil)
+	k, err := Connect(t.Context(), memnet.Net(t), "--bootstrap", addr, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

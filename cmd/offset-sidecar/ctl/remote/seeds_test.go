@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kfake"
 )
@@ -17,7 +18,7 @@ func TestAnotherSeedTakesOver(t *testing.T) {
 		defer cluster.Close()
 		clusters[cluster.ListenAddrs()[0]] = cluster
 	}
-	k, err := Connect(t.Context(), "--bootstrap", strings.Join(slices.Sorted(maps.Keys(clusters)), ","), nil)
+	k, err := Connect(t.Context(), memnet.Net(t), "--bootstrap", strings.Join(slices.Sorted(maps.Keys(clusters)), ","), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
