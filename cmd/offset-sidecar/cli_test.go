@@ -25,6 +25,7 @@ var (
 	call        = program.Call
 	expectError = program.ExpectError
 	run         = program.Run
+	awaitOutput = program.AwaitOutput
 	ephemeral   = sidecartest.Ephemeral
 )
 

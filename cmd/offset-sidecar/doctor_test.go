@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -36,11 +36,6 @@ func runDoctor(t *testing.T, upstream string, more ...string) (code int, d check
 
 func TestDoctorIdentifiesNonKafkaServers(t *testing.T) {
 	t.Parallel()
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { silent.Close() })
 	handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	plain, secure := httptest.NewServer(handler), httptest.NewTLSServer(handler)
 	t.Cleanup(plain.Close)
@@ -49,87 +44,108 @@ func TestDoctorIdentifiesNonKafkaServers(t *testing.T) {
 		plain.Listener.Addr().String():  "this is an HTTP server",
 		secure.Listener.Addr().String(): "the server requires TLS",
 		"127.0.0.1:1":                   "connection refused",
-		silent.Addr().String():          "accepted the connection, but the request timed out",
 		"kafka.invalid:9092":            "host kafka.invalid",
 	} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
-			if code, d, text := runDoctor(t, addr); code != exit.Failed || d.OK || !strings.Contains(text, want) {
-				t.Errorf("%s: no %q: %d %s", addr, want, code, text)
-			}
+			expectDoctorFails(t, addr, want)
 		})
+	}
+
+	memnet.Run(t, "silent", func(t *testing.T) {
+		silent, err := memnet.Local(t).Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer silent.Close()
+		expectDoctorFails(t, silent.Addr().String(), "accepted the connection, but the request timed out")
+	})
+}
+
+func expectDoctorFails(t *testing.T, upstream, want string) {
+	t.Helper()
+	if code, d, text := runDoctor(t, upstream); code != exit.Failed || d.OK || !strings.Contains(text, want) {
+		t.Errorf("%s: got exit code %d, want a failure with %q:\n%s", upstream, code, want, text)
 	}
 }
 
 // A shell in the sidecar's container does not know the sidecar's flags.
 func TestDoctorUsesSettingsOfRunningSidecar(t *testing.T) {
 	t.Parallel()
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	other, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret")
-	_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret", "--join", first.Status().Gossip)
-	var code int
-	var out, stderr string
-	wait.For(t, "doctor passes", func() bool {
-		code, out, stderr = call(t, nil, "doctor", "--admin", s.Status().Admin)
-		return code == 0
-	})
-	for _, want := range []string{"taken from the running sidecar: --upstream", "--cluster --join ", "reachable: " + first.Status().Gossip} {
-		if !strings.Contains(out, want) {
-			t.Errorf("no %q: %s%s", want, out, stderr)
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		other, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret")
+		_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret", "--join", first.Status().Gossip)
+		var code int
+		var out, stderr string
+		wait.For(t, "doctor passes", func() bool {
+			code, out, stderr = call(t, nil, "doctor", "--admin", s.Status().Admin)
+			return code == 0
+		})
+		for _, want := range []string{"taken from the running sidecar: --upstream", "--cluster --join ", "reachable: " + first.Status().Gossip} {
+			if !strings.Contains(out, want) {
+				t.Errorf("no %q: %s%s", want, out, stderr)
+			}
 		}
-	}
-	_, out, stderr = call(t, nil, "doctor", "--admin", s.Status().Admin, "--cluster", "billing", "--data-dir", t.TempDir())
-	if !strings.Contains(out, "belongs to cluster orders, not billing") || strings.Contains(out, "taken from") {
-		t.Errorf("%s%s", out, stderr)
-	}
-	if log := other.Stderr.String(); strings.Contains(log, "gossip message rejected") {
-		t.Errorf("a peer logged doctor's probe as unauthenticated: %s", log)
-	}
+		_, out, stderr = call(t, nil, "doctor", "--admin", s.Status().Admin, "--cluster", "billing", "--data-dir", t.TempDir())
+		if !strings.Contains(out, "belongs to cluster orders, not billing") || strings.Contains(out, "taken from") {
+			t.Errorf("%s%s", out, stderr)
+		}
+		if log := other.Stderr.String(); strings.Contains(log, "gossip message rejected") {
+			t.Errorf("a peer logged doctor's probe as unauthenticated: %s", log)
+		}
+	})
 }
 
 func TestDoctorPassesForDev(t *testing.T) {
-	s := start(t, nil, ephemeral("dev")...).Sidecar(t)
-	if code, out, stderr := call(t, nil, "doctor", "--admin", s.Status().Admin); code != 0 || !strings.Contains(out, "runs in dev mode") {
-		t.Errorf("%d %s%s", code, out, stderr)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		s := start(t, nil, ephemeral("dev")...).Sidecar(t)
+		if code, out, stderr := call(t, nil, "doctor", "--admin", s.Status().Admin); code != 0 || !strings.Contains(out, "runs in dev mode") {
+			t.Errorf("%d %s%s", code, out, stderr)
+		}
+	})
 }
 
 func TestDoctorPassesForHealthySetup(t *testing.T) {
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	code, d, text := runDoctor(t, kafka.Addrs()[0])
-	if code != 0 || !d.OK || strings.Contains(text, `"fail"`) {
-		t.Errorf("%d %s", code, text)
-	}
-	// The running sidecar's ports are not reported as conflicts.
-	_, s := run(t, t.TempDir(), kafka.Addrs())
-	code, _, text = runDoctor(t, kafka.Addrs()[0], "--admin", s.Status().Admin, "--listen", s.Addr(), "--http", s.Status().HTTP)
-	if code != 0 || !strings.Contains(text, "used by the running sidecar: "+s.Addr()) {
-		t.Errorf("%d %s", code, text)
-	}
-	code, _, text = runDoctor(t, kafka.Addrs()[0], "--listen", s.Addr())
-	if code != exit.Failed || !strings.Contains(text, "in use by another process") {
-		t.Errorf("%d %s", code, text)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		code, d, text := runDoctor(t, kafka.Addrs()[0])
+		if code != 0 || !d.OK || strings.Contains(text, `"fail"`) {
+			t.Errorf("%d %s", code, text)
+		}
+		// The running sidecar's ports are not reported as conflicts.
+		_, s := run(t, t.TempDir(), kafka.Addrs())
+		code, _, text = runDoctor(t, kafka.Addrs()[0], "--admin", s.Status().Admin, "--listen", s.Addr(), "--http", s.Status().HTTP)
+		if code != 0 || !strings.Contains(text, "used by the running sidecar: "+s.Addr()) {
+			t.Errorf("%d %s", code, text)
+		}
+		code, _, text = runDoctor(t, kafka.Addrs()[0], "--listen", s.Addr())
+		if code != exit.Failed || !strings.Contains(text, "in use by another process") {
+			t.Errorf("%d %s", code, text)
+		}
+	})
 }
 
 // Suggested commands can be pasted into a shell.
 func TestDoctorQuotesNamesForTheShell(t *testing.T) {
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	fillTopic(t, kafka.Addrs()[0], "t")
-	cmdtest.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("two words"), kgo.ConsumeTopics("t"),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())).PollRecords(t.Context(), 1)
-	_, d, text := runDoctor(t, kafka.Addrs()[0])
-	if !slices.ContainsFunc(d.Findings, func(f checks.Finding) bool {
-		return strings.Contains(f.Fix, "'offset-sidecar adopt --check 'two words''")
-	}) {
-		t.Error(text)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		cmdtest.FillTopic(t, kafka.Addrs()[0], "t")
+		cmdtest.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("two words"), kgo.ConsumeTopics("t"),
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())).PollRecords(t.Context(), 1)
+		_, d, text := runDoctor(t, kafka.Addrs()[0])
+		if !slices.ContainsFunc(d.Findings, func(f checks.Finding) bool {
+			return strings.Contains(f.Fix, "'offset-sidecar adopt --check 'two words''")
+		}) {
+			t.Error(text)
+		}
+	})
 }
 
 // restrictedKafka returns the doctor's arguments for a broker on which the sidecar's login has only the given ACLs.
 // The group "orders.billing" has offsets.
 func restrictedKafka(t *testing.T, acls ...kfake.ACL) (kafka *kfake.Cluster, login []string) {
-	kafka = fakeKafka(t, kfake.EnableSASL(), kfake.EnableACLs(), kfake.SeedTopics(1, "__consumer_offsets"),
+	kafka = cmdtest.FakeKafka(t, kfake.EnableSASL(), kfake.EnableACLs(), kfake.SeedTopics(1, "__consumer_offsets"),
 		kfake.Superuser("PLAIN", "admin", "secret"), kfake.User("PLAIN", "app", "secret", acls...))
 	admin := cmdtest.Client(t, kafka.ListenAddrs()[0], kgo.SASL(plain.Auth{User: "admin", Pass: "secret"}.AsMechanism()))
 	offsets := kadm.Offsets{"t": {0: {Topic: "t", At: 1, LeaderEpoch: -1}}}
@@ -180,7 +196,7 @@ func TestDoctorFailsForMissingACLs(t *testing.T) {
 			groups, marker, allow(group, "__offset_sidecar.shop", read), allow(topic, "__offset_sidecar.shop", create, read, write),
 		}, arbiter, ""},
 	} {
-		t.Run(name, func(t *testing.T) {
+		memnet.Run(t, name, func(t *testing.T) {
 			kafka, login := restrictedKafka(t, slices.Concat(c.acls...)...)
 			code, d, text := runDoctor(t, kafka.ListenAddrs()[0],
 				slices.Concat(login, strings.Fields("--cluster shop --join-token secret "+c.args))...)
@@ -201,20 +217,22 @@ func TestDoctorFailsForMissingACLs(t *testing.T) {
 }
 
 func TestDoctorShowsWhyBrokerRejectsArbiterTopic(t *testing.T) {
-	kafka := fakeKafka(t)
-	kafka.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
-		kafka.KeepControl()
-		create, resp := req.(*kmsg.CreateTopicsRequest), req.ResponseKind().(*kmsg.CreateTopicsResponse)
-		if !create.ValidateOnly {
-			t.Error("doctor tried to create the topic")
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.FakeKafka(t)
+		kafka.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			kafka.KeepControl()
+			create, resp := req.(*kmsg.CreateTopicsRequest), req.ResponseKind().(*kmsg.CreateTopicsResponse)
+			if !create.ValidateOnly {
+				t.Error("doctor tried to create the topic")
+			}
+			resp.Topics = []kmsg.CreateTopicsResponseTopic{
+				{Topic: create.Topics[0].Topic, ErrorCode: kerr.PolicyViolation.Code, ErrorMessage: new("open a ticket")},
+			}
+			return resp, nil, true
+		})
+		code, _, text := runDoctor(t, kafka.ListenAddrs()[0], "--join", cmdtest.ClosedAddr, "--bootstrap-arbiter", "upstream")
+		if code != exit.Failed || !strings.Contains(text, "open a ticket") {
+			t.Errorf("%d %s", code, text)
 		}
-		resp.Topics = []kmsg.CreateTopicsResponseTopic{
-			{Topic: create.Topics[0].Topic, ErrorCode: kerr.PolicyViolation.Code, ErrorMessage: new("open a ticket")},
-		}
-		return resp, nil, true
 	})
-	code, _, text := runDoctor(t, kafka.ListenAddrs()[0], "--join", cmdtest.ClosedAddr, "--bootstrap-arbiter", "upstream")
-	if code != exit.Failed || !strings.Contains(text, "open a ticket") {
-		t.Errorf("%d %s", code, text)
-	}
 }

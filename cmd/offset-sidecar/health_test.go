@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -37,7 +37,7 @@ func getHealth(t *testing.T, s *daemon.Sidecar, route string) (code int, failing
 // hasMetric reports whether the sidecar's metrics contain line.
 func hasMetric(t *testing.T, s *daemon.Sidecar, line string) bool {
 	t.Helper()
-	resp, err := http.Get("http://" + s.Status().HTTP + "/metrics")
+	resp, err := cmdtest.HTTP(t).Get("http://" + s.Status().HTTP + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,41 +70,45 @@ func servesData(t *testing.T, s *daemon.Sidecar) {
 
 func TestSidecarWithoutPeersServesData(t *testing.T) {
 	t.Parallel()
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	noPeers := []string{"--cluster", "c", "--join", cmdtest.ClosedAddr}
-	_, s := run(t, t.TempDir(), kafka.Addrs(), noPeers...)
-	servesData(t, s)
-	if _, failing := getHealth(t, s, "/readyz"); !slices.Equal(failing, []string{"coordinator"}) {
-		t.Errorf("/readyz: failing checks %v, want only coordinator", failing)
-	}
-	if !hasMetric(t, s, `offset_sidecar_ready{check="coordinator"} 0`) || !hasMetric(t, s, `offset_sidecar_ready{check="upstream"} 1`) {
-		t.Error("offset_sidecar_ready does not match /readyz")
-	}
-	_, strict := run(t, t.TempDir(), kafka.Addrs(), append(noPeers, "--strict-ready")...)
-	wait.For(t, "the upstream", func() bool {
-		_, failing := getHealth(t, strict, "/readyz")
-		return !slices.Contains(failing, "upstream")
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		noPeers := []string{"--cluster", "c", "--join", cmdtest.ClosedAddr}
+		_, s := run(t, t.TempDir(), kafka.Addrs(), noPeers...)
+		servesData(t, s)
+		if _, failing := getHealth(t, s, "/readyz"); !slices.Equal(failing, []string{"coordinator"}) {
+			t.Errorf("/readyz: failing checks %v, want only coordinator", failing)
+		}
+		if !hasMetric(t, s, `offset_sidecar_ready{check="coordinator"} 0`) || !hasMetric(t, s, `offset_sidecar_ready{check="upstream"} 1`) {
+			t.Error("offset_sidecar_ready does not match /readyz")
+		}
+		_, strict := run(t, t.TempDir(), kafka.Addrs(), append(noPeers, "--strict-ready")...)
+		wait.For(t, "the upstream", func() bool {
+			_, failing := getHealth(t, strict, "/readyz")
+			return !slices.Contains(failing, "upstream")
+		})
+		if code, failing := getHealth(t, strict, "/readyz"); code != 503 || !slices.Equal(failing, []string{"coordinator"}) {
+			t.Errorf("with --strict-ready: %d, failing %v", code, failing)
+		}
+		if code, _ := getHealth(t, strict, "/livez"); code != 200 {
+			t.Errorf("/livez with --strict-ready: %d", code)
+		}
 	})
-	if code, failing := getHealth(t, strict, "/readyz"); code != 503 || !slices.Equal(failing, []string{"coordinator"}) {
-		t.Errorf("with --strict-ready: %d, failing %v", code, failing)
-	}
-	if code, _ := getHealth(t, strict, "/livez"); code != 200 {
-		t.Errorf("/livez with --strict-ready: %d", code)
-	}
 }
 
 func TestLostUpstreamIsReported(t *testing.T) {
 	t.Parallel()
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	_, s := run(t, t.TempDir(), kafka.Addrs(), "--strict-ready")
-	wait.For(t, "ready", func() bool { code, _ := getHealth(t, s, "/readyz"); return code == 200 })
-	kafka.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // let a client notice the outage first
-	defer cancel()
-	_, _ = kadm.NewClient(cmdtest.Client(t, s.Addr())).ListTopics(ctx)
-	wait.For(t, "not ready", func() bool {
-		code, failing := getHealth(t, s, "/readyz")
-		return code == 503 && slices.Equal(failing, []string{"upstream"})
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		_, s := run(t, t.TempDir(), kafka.Addrs(), "--strict-ready")
+		wait.For(t, "ready", func() bool { code, _ := getHealth(t, s, "/readyz"); return code == 200 })
+		kafka.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // let a client notice the outage first
+		defer cancel()
+		_, _ = kadm.NewClient(cmdtest.Client(t, s.Addr())).ListTopics(ctx)
+		wait.For(t, "not ready", func() bool {
+			code, failing := getHealth(t, s, "/readyz")
+			return code == 503 && slices.Equal(failing, []string{"upstream"})
+		})
 	})
 }
 
@@ -118,6 +122,7 @@ func open(t *testing.T, upstreams []string, join string) *daemon.Sidecar {
 	if err != nil {
 		t.Fatal(err)
 	}
+	config.Net = memnet.Net(t)
 	s, err := daemon.Open(config, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -128,16 +133,18 @@ func open(t *testing.T, upstreams []string, join string) *daemon.Sidecar {
 
 // Two sidecars have no failover: when the voter dies, group requests block but data is still served.
 func TestTheSecondOfTwoSidecarsServesDataWithoutTheFirst(t *testing.T) {
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	first := open(t, kafka.Addrs(), "")
-	second := open(t, kafka.Addrs(), first.Status().Gossip)
-	cmdtest.Produce(t, second.Addr(), "t", 7, 1)
-	cmdtest.CommitAndFetch(t, second.Addr(), "g", "t", 1)
-	if code, failing := getHealth(t, second, "/readyz"); code != 200 || failing != nil {
-		t.Errorf("with both: %d, failing %v", code, failing)
-	}
-	if err := first.Close(); err != nil {
-		t.Error(err)
-	}
-	servesData(t, second)
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		first := open(t, kafka.Addrs(), "")
+		second := open(t, kafka.Addrs(), first.Status().Gossip)
+		cmdtest.Produce(t, second.Addr(), "t", 7, 1)
+		cmdtest.CommitAndFetch(t, second.Addr(), "g", "t", 1)
+		if code, failing := getHealth(t, second, "/readyz"); code != 200 || failing != nil {
+			t.Errorf("with both: %d, failing %v", code, failing)
+		}
+		if err := first.Close(); err != nil {
+			t.Error(err)
+		}
+		servesData(t, second)
+	})
 }

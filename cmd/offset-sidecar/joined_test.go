@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
@@ -27,24 +28,25 @@ func awaitJoined(t *testing.T, s *daemon.Sidecar) {
 
 func TestASidecarThatCannotJoinNamesTheCauseAndTheFix(t *testing.T) {
 	t.Parallel()
-	kafka, token := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs(), strings.Repeat("t", 32)
-	_, first := run(t, t.TempDir(), kafka, "--cluster", "c", "--join-token", token)
-	gossip, wrong := first.Status().Gossip, []string{cmdtest.ClosedAddr}
-	for name, c := range map[string]struct {
-		upstream   []string
-		args       []string
-		cause, fix string
-	}{
-		"no listener": {kafka, []string{"--join", cmdtest.ClosedAddr}, "no sidecar listens", "port in --join"},
-		"wrong token": {kafka, []string{"--join", gossip, "--join-token", token + "x"}, "reject", "--join-token"},
-		"wrong upstream in a first install": {
-			wrong, []string{"--join", cmdtest.ClosedAddr, "--bootstrap-arbiter", "upstream"}, "to elect", "check --upstream",
-		},
-		"wrong upstream in a rollout": {
-			wrong, []string{"--join", gossip, "--join-token", token}, "differs from the peers'", "check --upstream",
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		kafka, token := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs(), strings.Repeat("t", 32)
+		_, first := run(t, t.TempDir(), kafka, "--cluster", "c", "--join-token", token)
+		gossip, wrong := first.Status().Gossip, []string{cmdtest.ClosedAddr}
+		for name, c := range map[string]struct {
+			upstream   []string
+			args       []string
+			cause, fix string
+		}{
+			"no listener": {kafka, []string{"--join", cmdtest.ClosedAddr}, "no sidecar listens", "port in --join"},
+			"wrong token": {kafka, []string{"--join", gossip, "--join-token", token + "x"}, "reject", "--join-token"},
+			"wrong upstream in a first install": {
+				wrong, []string{"--join", cmdtest.ClosedAddr, "--bootstrap-arbiter", "upstream"}, "to elect", "check --upstream",
+			},
+			"wrong upstream in a rollout": {
+				wrong, []string{"--join", gossip, "--join-token", token}, "differs from the peers'", "check --upstream",
+			},
+		} {
+			t.Log(name)
 			process, s := run(t, t.TempDir(), c.upstream, append(c.args, "--cluster", "c")...)
 			explains := func(text string) bool { return strings.Contains(text, c.cause) && strings.Contains(text, c.fix) }
 			wait.For(t, "the cause in the response and in the log", func() bool {
@@ -57,49 +59,54 @@ func TestASidecarThatCannotJoinNamesTheCauseAndTheFix(t *testing.T) {
 			if code, failing := getHealth(t, s, "/readyz"); code != 200 || slices.Contains(failing, "joined") {
 				t.Errorf("/readyz: %d, failing %v", code, failing)
 			}
-		})
-	}
+			process.Stop(t)
+		}
+	})
 }
 
 func TestAnOutageDoesNotMakeAJoinedSidecarUnready(t *testing.T) {
 	t.Parallel()
-	kafka, dir := cmdtest.Kafka(t, "", devkafka.DataLimit), t.TempDir()
-	upstream := kafka.Addrs()
-	first := open(t, upstream, "")
-	awaitJoined(t, first)
-	kafka.Close()
-	join := []string{"--cluster", "c", "--join", first.Status().Gossip}
-	process, second := run(t, dir, upstream, join...)
-	client := start(t, nil, append(ephemeral("run", "--upstream", strings.Join(upstream, ","), "--role", "client"),
-		join...)...).Sidecar(t)
-	awaitJoined(t, second)
-	awaitJoined(t, client)
+	memnet.Test(t, func(t *testing.T) {
+		kafka, dir := cmdtest.Kafka(t, "", devkafka.DataLimit), t.TempDir()
+		upstream := kafka.Addrs()
+		first := open(t, upstream, "")
+		awaitJoined(t, first)
+		kafka.Close()
+		join := []string{"--cluster", "c", "--join", first.Status().Gossip}
+		process, second := run(t, dir, upstream, join...)
+		client := start(t, nil, append(ephemeral("run", "--upstream", strings.Join(upstream, ","), "--role", "client"),
+			join...)...).Sidecar(t)
+		awaitJoined(t, second)
+		awaitJoined(t, client)
 
-	if err := first.Close(); err != nil {
-		t.Fatal(err)
-	}
-	wait.For(t, "the outage", func() bool { return client.Status().ActiveNode == "" })
-	if code, detail := getJoined(t, client); code != 200 {
-		t.Errorf("during the outage: %d, %s", code, detail)
-	}
-	process.Stop(t)
-	process, second = run(t, dir, upstream, join...)
-	if code, detail := getJoined(t, second); code != 200 {
-		t.Errorf("after a restart: %d, %s", code, detail)
-	}
-	process.Stop(t)
-	process, second = run(t, dir, []string{cmdtest.ClosedAddr}, join...)
-	if code, _ := getJoined(t, second); code != 503 {
-		t.Errorf("with another --upstream: %d", code)
-	}
-	process.Stop(t)
-	_, second = run(t, dir, upstream, append(join, "--revision", "next")...)
-	if code, _ := getJoined(t, second); code != 503 {
-		t.Errorf("in a new revision: %d", code)
-	}
+		if err := first.Close(); err != nil {
+			t.Fatal(err)
+		}
+		wait.For(t, "the outage", func() bool { return client.Status().ActiveNode == "" })
+		if code, detail := getJoined(t, client); code != 200 {
+			t.Errorf("during the outage: %d, %s", code, detail)
+		}
+		process.Stop(t)
+		process, second = run(t, dir, upstream, join...)
+		if code, detail := getJoined(t, second); code != 200 {
+			t.Errorf("after a restart: %d, %s", code, detail)
+		}
+		process.Stop(t)
+		process, second = run(t, dir, []string{cmdtest.ClosedAddr}, join...)
+		if code, _ := getJoined(t, second); code != 503 {
+			t.Errorf("with another --upstream: %d", code)
+		}
+		process.Stop(t)
+		_, second = run(t, dir, upstream, append(join, "--revision", "next")...)
+		if code, _ := getJoined(t, second); code != 503 {
+			t.Errorf("in a new revision: %d", code)
+		}
+	})
 }
 
 func TestASidecarWithoutPeersHasJoined(t *testing.T) {
-	_, s := run(t, t.TempDir(), []string{cmdtest.ClosedAddr})
-	awaitJoined(t, s)
+	memnet.Test(t, func(t *testing.T) {
+		_, s := run(t, t.TempDir(), []string{cmdtest.ClosedAddr})
+		awaitJoined(t, s)
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
@@ -18,7 +19,7 @@ import (
 // scrape returns the sidecar's /metrics response.
 func scrape(t *testing.T, s *daemon.Sidecar) string {
 	t.Helper()
-	response, err := http.Get("http://" + s.Status().HTTP + "/metrics")
+	response, err := cmdtest.HTTP(t).Get("http://" + s.Status().HTTP + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,39 +34,41 @@ func scrape(t *testing.T, s *daemon.Sidecar) string {
 // Summing the metrics of all sidecars must not count a group's lag twice.
 func TestEachGroupIsExportedByOneSidecar(t *testing.T) {
 	t.Parallel()
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	flags := []string{"--cluster", "seen", "--lag-every", "100ms", "--metrics-compat", "kafka_exporter,kminion,burrow,lag_exporter"}
-	_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)
-	_, second := run(t, t.TempDir(), kafka.Addrs(), append(flags, "--join", first.Status().Gossip, "--max-drain", "100ms")...)
-	admin := kadm.NewClient(cmdtest.Client(t, kafka.Addrs()[0]))
-	defer admin.Close()
-	if _, err := admin.CreateTopic(context.Background(), 1, 1, nil, "numbers"); err != nil {
-		t.Fatal(err)
-	}
-	cmdtest.Produce(t, first.Addr(), "numbers", 0, 10)
-	cmdtest.Consume(t, second.Addr(), "numbers", "readers", 4)
-
-	wanted := []string{
-		`offset_sidecar_group_offset{group="readers",topic="numbers",partition="0"} 4`,
-		`offset_sidecar_group_lag{group="readers",topic="numbers",partition="0"} 6`,
-		`offset_sidecar_log_end_offset{topic="numbers",partition="0"} 10`,
-		`kafka_consumer_group_lag_sum{group="readers",topic="numbers"} 6`,
-		`kafka_consumergroup_lag{consumergroup="readers",topic="numbers",partition="0"} 6`,
-		`kafka_consumergroup_members{consumergroup="readers"} 0`,
-		`kminion_kafka_consumer_group_topic_partition_lag{group_id="readers",topic_name="numbers",partition_id="0"} 6`,
-		`burrow_kafka_consumer_lag_total{cluster="seen",consumer_group="readers"} 6`,
-		`kafka_consumergroup_group_sum_lag{cluster_name="seen",group="readers"} 6`,
-		`offset_sidecar_group_commits_total{group="readers"} 1`,
-		`offset_sidecar_groups 1`,
-	}
-	wait.NoError(t, func() error {
-		text := scrape(t, first) + scrape(t, second)
-		for _, line := range wanted {
-			if strings.Count(text, "\n"+line+"\n") != 1 {
-				return fmt.Errorf("want exactly one line %s\n%s", line, text)
-			}
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		flags := []string{"--cluster", "seen", "--lag-every", "100ms", "--metrics-compat", "kafka_exporter,kminion,burrow,lag_exporter"}
+		_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)
+		_, second := run(t, t.TempDir(), kafka.Addrs(), append(flags, "--join", first.Status().Gossip, "--max-drain", "100ms")...)
+		admin := kadm.NewClient(cmdtest.Client(t, kafka.Addrs()[0]))
+		defer admin.Close()
+		if _, err := admin.CreateTopic(context.Background(), 1, 1, nil, "numbers"); err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		cmdtest.Produce(t, first.Addr(), "numbers", 0, 10)
+		cmdtest.Consume(t, second.Addr(), "numbers", "readers", 4)
+
+		wanted := []string{
+			`offset_sidecar_group_offset{group="readers",topic="numbers",partition="0"} 4`,
+			`offset_sidecar_group_lag{group="readers",topic="numbers",partition="0"} 6`,
+			`offset_sidecar_log_end_offset{topic="numbers",partition="0"} 10`,
+			`kafka_consumer_group_lag_sum{group="readers",topic="numbers"} 6`,
+			`kafka_consumergroup_lag{consumergroup="readers",topic="numbers",partition="0"} 6`,
+			`kafka_consumergroup_members{consumergroup="readers"} 0`,
+			`kminion_kafka_consumer_group_topic_partition_lag{group_id="readers",topic_name="numbers",partition_id="0"} 6`,
+			`burrow_kafka_consumer_lag_total{cluster="seen",consumer_group="readers"} 6`,
+			`kafka_consumergroup_group_sum_lag{cluster_name="seen",group="readers"} 6`,
+			`offset_sidecar_group_commits_total{group="readers"} 1`,
+			`offset_sidecar_groups 1`,
+		}
+		wait.NoError(t, func() error {
+			text := scrape(t, first) + scrape(t, second)
+			for _, line := range wanted {
+				if strings.Count(text, "\n"+line+"\n") != 1 {
+					return fmt.Errorf("want exactly one line %s\n%s", line, text)
+				}
+			}
+			return nil
+		})
 	})
 }
 

@@ -18,10 +18,10 @@ import (
 // The undo command that the dashboard shows can be pasted into a shell, whatever the group's name.
 func TestDashboardUndoCommandWorksAsTyped(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	fillTopic(t, kafka.Addrs()[0], "t")
+	cmdtest.FillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	for _, name := range []string{"orders", "it's $HOME; a \"group\"", "--execute"} {
-		commit(t, s.Addr(), "t", 5, name)
+		cmdtest.Commit(t, s.Addr(), "t", 5, name)
 		var history lag.History
 		body, err := admin.Fetch(memnet.Net(t), "http://"+s.Status().Admin+"/lag/?format=json&group="+url.QueryEscape(name))
 		if err != nil {
@@ -34,7 +34,7 @@ func TestDashboardUndoCommandWorksAsTyped(t *testing.T) {
 		if lag := history.Lag[last]; lag == nil || *lag != 10 || history.Trouble != "" {
 			t.Errorf("%s", body)
 		}
-		commit(t, s.Addr(), "t", 9, name)
+		cmdtest.Commit(t, s.Addr(), "t", 9, name)
 		typed := history.Undo[0] + " " + history.Moments[last].Format(time.RFC3339Nano) + " --execute " + history.Undo[1]
 		words, err := exec.Command("sh", "-c", `printf '%s\n' `+typed).Output()
 		if err != nil {

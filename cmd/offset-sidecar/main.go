@@ -10,12 +10,10 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/groups"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/local"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/migrate"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/manifest"
@@ -66,10 +64,7 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 		p.NewCommand("doctor",
 			"check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
 			checks.Doctor, subcommand.Flags("run"), checks.DoctorFlags, subcommand.OutputFlag),
-		p.NewCommand("adopt GROUP…",
-			"migrate groups to the sidecars without stopping their consumers; without --execute, show their owners",
-			migrate.Adopt, checks.AdoptFlag, audit.Flags(), remote.BootstrapFlag, subcommand.OutputFlag,
-			subcommand.Flags("run", "upstream", "upstream-config", "upstream-offsets", "admin")),
+		migrate.Command(p),
 		p.NewCommand("trace GROUP [TIME]",
 			"trace every request of a group for a limited time, regardless of sampling",
 			local.Trace, subcommand.Flags("run", "admin")),

@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -30,9 +31,12 @@ type blackHole struct {
 	dropping atomic.Bool
 }
 
-func (l *blackHole) listen(network, addr string) (_ net.Listener, err error) {
-	l.Listener, err = net.Listen(network, addr)
-	return l, err
+// option makes a broker listen through l.
+func (l *blackHole) option(t *testing.T) kfake.Opt {
+	return kfake.ListenFn(func(network, addr string) (_ net.Listener, err error) {
+		l.Listener, err = memnet.Net(t).Listen(network, addr)
+		return l, err
+	})
 }
 
 func (l *blackHole) Accept() (net.Conn, error) {
@@ -57,10 +61,9 @@ func (c blackHoleConn) Read(p []byte) (int, error) {
 func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 	t.Parallel()
 	for _, outage := range []string{"refused", "black hole"} {
-		t.Run(outage, func(t *testing.T) {
-			t.Parallel()
+		memnet.Run(t, outage, func(t *testing.T) {
 			hole, dir := &blackHole{}, t.TempDir()
-			kafka := fakeKafka(t, kfake.SeedTopics(2, "a", "b"), kfake.ListenFn(hole.listen))
+			kafka := cmdtest.FakeKafka(t, kfake.SeedTopics(2, "a", "b"), hole.option(t))
 			// call allows wait.Timeout, so the export fails if each group waits for a second.
 			var used []string
 			exported := ""
@@ -70,11 +73,11 @@ func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 			}
 			exported += "released,a,0,3\nreleased,a,1,3\n"
 			i, s := run(t, dir, kafka.ListenAddrs(), "--max-drain", "2s")
-			commit(t, s.Addr(), "a", 3, "released")
+			cmdtest.Commit(t, s.Addr(), "a", 3, "released")
 			i.Stop(t)
 			_, s = run(t, dir, kafka.ListenAddrs(), "--max-drain", "100ms")
-			commit(t, kafka.ListenAddrs()[0], "a", 5, used...) // imported offsets are checked upstream before a fetch
-			commit(t, s.Addr(), "b", 7, used...)
+			cmdtest.Commit(t, kafka.ListenAddrs()[0], "a", 5, used...) // imported offsets are checked upstream before a fetch
+			cmdtest.Commit(t, s.Addr(), "b", 7, used...)
 			if hole.dropping.Store(true); outage == "refused" {
 				kafka.Close()
 			}
@@ -119,13 +122,15 @@ func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 
 // The sidecars' copy of such a group is out of date, so an export must not contain it.
 func TestStoredOffsetsExcludeGroupsThatUpstreamOwns(t *testing.T) {
-	_, s := run(t, t.TempDir(), fakeKafka(t, kfake.SeedTopics(2, "a")).ListenAddrs())
-	commit(t, s.Addr(), "a", 3, "g")
-	if code, _, stderr := call(t, nil, "handover", "g", "--execute", "--bootstrap", s.Addr()); code != 0 {
-		t.Fatal(stderr)
-	}
-	stored := kadm.NewClient(cmdtest.Client(t, s.Addr(), kgo.ClientID(api.StoredOffsetsClientID)))
-	if offsets, err := stored.FetchOffsets(t.Context(), "g"); !errors.Is(err, kerr.OperationNotAttempted) {
-		t.Errorf("got %v, %v", offsets, err)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		_, s := run(t, t.TempDir(), cmdtest.FakeKafka(t, kfake.SeedTopics(2, "a")).ListenAddrs())
+		cmdtest.Commit(t, s.Addr(), "a", 3, "g")
+		if code, _, stderr := call(t, nil, "handover", "g", "--execute", "--bootstrap", s.Addr()); code != 0 {
+			t.Fatal(stderr)
+		}
+		stored := kadm.NewClient(cmdtest.Client(t, s.Addr(), kgo.ClientID(api.StoredOffsetsClientID)))
+		if offsets, err := stored.FetchOffsets(t.Context(), "g"); !errors.Is(err, kerr.OperationNotAttempted) {
+			t.Errorf("got %v, %v", offsets, err)
+		}
+	})
 }

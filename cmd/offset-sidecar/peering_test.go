@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"go.yaml.in/yaml/v3"
 )
@@ -70,30 +71,32 @@ func occupyUDPOnly(t *testing.T) string {
 
 func TestJoinedSidecarsFormOneCluster(t *testing.T) {
 	t.Parallel()
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one")
-	cmdtest.Produce(t, first.Addr(), "numbers", 0, 1)
-	all := []*daemon.Sidecar{first}
-	for range 2 {
-		_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--join", first.Status().Gossip, "--max-drain", "100ms")
-		all = append(all, s)
-	}
-	for i, s := range all {
-		cmdtest.CommitAndFetch(t, s.Addr(), "readers", "numbers", int64(i+1))
-	}
-	for i, s := range all {
-		wait.NoError(t, func() error {
-			if m := s.Members(); !strings.HasPrefix(m.Summary, "3 voters") || !strings.Contains(m.Summary, "active is") {
-				return fmt.Errorf("sidecar %d: %+v", i, m)
-			}
-			return nil
-		})
-	}
-	status := all[1].Status()
-	if status.ClusterID == "" || status.ClusterID != all[2].Members().ClusterID || status.ActiveNode == "" ||
-		status.Gossip != all[1].Status().Gossip {
-		t.Errorf("%+v", status)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one")
+		cmdtest.Produce(t, first.Addr(), "numbers", 0, 1)
+		all := []*daemon.Sidecar{first}
+		for range 2 {
+			_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--join", first.Status().Gossip, "--max-drain", "100ms")
+			all = append(all, s)
+		}
+		for i, s := range all {
+			cmdtest.CommitAndFetch(t, s.Addr(), "readers", "numbers", int64(i+1))
+		}
+		for i, s := range all {
+			wait.NoError(t, func() error {
+				if m := s.Members(); !strings.HasPrefix(m.Summary, "3 voters") || !strings.Contains(m.Summary, "active is") {
+					return fmt.Errorf("sidecar %d: %+v", i, m)
+				}
+				return nil
+			})
+		}
+		status := all[1].Status()
+		if status.ClusterID == "" || status.ClusterID != all[2].Members().ClusterID || status.ActiveNode == "" ||
+			status.Gossip != all[1].Status().Gossip {
+			t.Errorf("%+v", status)
+		}
+	})
 }
 
 // The example's command line must be valid in a container with one address.

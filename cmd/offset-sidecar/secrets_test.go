@@ -6,6 +6,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 )
 
 func TestCommandLineIsRedacted(t *testing.T) {
@@ -33,17 +34,19 @@ func plainLogin(t *testing.T, user, password string) string {
 }
 
 func TestSharingALoginBeyondLoopbackIsLogged(t *testing.T) {
-	login := []string{"--upstream-config", plainLogin(t, "app", "secret")}
-	open := []string{"--listen", "0.0.0.0:0", "--advertise-clients", "127.0.0.1"}
-	for _, c := range []struct {
-		args []string
-		want bool
-	}{{login, false}, {open, false}, {append(open, login...), true}} {
-		i, _ := run(t, t.TempDir(), []string{"127.0.0.1:1"}, c.args...)
-		if log := i.Stderr.String(); strings.Contains(log, "--listen is not on loopback") != c.want {
-			t.Errorf("%v: want a warning: %v; log:\n%s", c.args, c.want, log)
+	memnet.Test(t, func(t *testing.T) {
+		login := []string{"--upstream-config", plainLogin(t, "app", "secret")}
+		open := []string{"--listen", "0.0.0.0:0", "--advertise-clients", "127.0.0.1"}
+		for _, c := range []struct {
+			args []string
+			want bool
+		}{{login, false}, {open, false}, {append(open, login...), true}} {
+			i, _ := run(t, t.TempDir(), []string{"127.0.0.1:1"}, c.args...)
+			if log := i.Stderr.String(); strings.Contains(log, "--listen is not on loopback") != c.want {
+				t.Errorf("%v: want a warning: %v; log:\n%s", c.args, c.want, log)
+			}
 		}
-	}
+	})
 }
 
 func TestUnknownKeyDoesNotShowItsValue(t *testing.T) {

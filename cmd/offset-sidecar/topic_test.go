@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -95,98 +96,106 @@ func positions(t *testing.T, addr, group string) string {
 }
 
 func TestOneConsumerReadsOffsetsTopicAndOtherTopics(t *testing.T) {
-	kafka := kafkaWithOffsets(t)
-	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
-	for i, versions := range []*kversion.Versions{kversion.V0_11_0(), kversion.V2_4_0(), kversion.V2_8_0(), kversion.Stable()} {
-		group := fmt.Sprint("g", i)
-		reader := cmdtest.Client(t, s.Addr(), kgo.MaxVersions(versions), kgo.ConsumeTopics("t"),
-			kgo.FetchMaxWait(50*time.Millisecond), kgo.MetadataMinAge(10*time.Millisecond))
-		awaitRecords(t, reader, "t 9")
-		reader.AddConsumeTopics(topic.Name) // within the upstream's fetch session
-		cmdtest.CommitAndFetch(t, s.Addr(), group, "t", 3)
-		awaitRecords(t, reader, group+" commits t at 3")
-		large := strings.Repeat(group, 100_000) // large enough to be spliced
-		if err := cmdtest.Client(t, s.Addr(), kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(large)}).FirstErr(); err != nil {
-			t.Fatal(err)
+	memnet.Test(t, func(t *testing.T) {
+		kafka := kafkaWithOffsets(t)
+		_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
+		for i, versions := range []*kversion.Versions{kversion.V0_11_0(), kversion.V2_4_0(), kversion.V2_8_0(), kversion.Stable()} {
+			group := fmt.Sprint("g", i)
+			reader := cmdtest.Client(t, s.Addr(), kgo.MaxVersions(versions), kgo.ConsumeTopics("t"),
+				kgo.FetchMaxWait(50*time.Millisecond), kgo.MetadataMinAge(10*time.Millisecond))
+			awaitRecords(t, reader, "t 9")
+			reader.AddConsumeTopics(topic.Name) // within the upstream's fetch session
+			cmdtest.CommitAndFetch(t, s.Addr(), group, "t", 3)
+			awaitRecords(t, reader, group+" commits t at 3")
+			large := strings.Repeat(group, 100_000) // large enough to be spliced
+			if err := cmdtest.Client(t, s.Addr(), kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(large)}).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := kadm.NewClient(cmdtest.Client(t, s.Addr())).DeleteGroup(t.Context(), group); err != nil {
+				t.Fatal(err)
+			}
+			awaitRecords(t, reader, "t "+large, group+" deletes t", "group "+group+", deleted true")
+			reader.Close()
 		}
-		if _, err := kadm.NewClient(cmdtest.Client(t, s.Addr())).DeleteGroup(t.Context(), group); err != nil {
-			t.Fatal(err)
-		}
-		awaitRecords(t, reader, "t "+large, group+" deletes t", "group "+group+", deleted true")
-		reader.Close()
-	}
+	})
 }
 
 func TestOffsetsTopicSettingExposesUpstreamTopic(t *testing.T) {
-	kafka := kafkaWithOffsets(t)
-	for source, want := range map[string]int{"sidecar": 50, "upstream": 1} {
-		_, s := run(t, t.TempDir(), kafka.Addrs(), "--offsets-topic", source, "--upstream-offsets", "off")
-		for _, names := range [][]string{nil, {topic.Name}, {"t", topic.Name}} {
-			if all := topicsAt(t, s.Addr(), names...); len(all[topic.Name].Partitions) != want || all.Has("t") == (len(names) == 1) {
-				t.Errorf("--offsets-topic %s, requested %v: %v", source, names, all)
+	memnet.Test(t, func(t *testing.T) {
+		kafka := kafkaWithOffsets(t)
+		for source, want := range map[string]int{"sidecar": 50, "upstream": 1} {
+			_, s := run(t, t.TempDir(), kafka.Addrs(), "--offsets-topic", source, "--upstream-offsets", "off")
+			for _, names := range [][]string{nil, {topic.Name}, {"t", topic.Name}} {
+				if all := topicsAt(t, s.Addr(), names...); len(all[topic.Name].Partitions) != want || all.Has("t") == (len(names) == 1) {
+					t.Errorf("--offsets-topic %s, requested %v: %v", source, names, all)
+				}
 			}
 		}
-	}
+	})
 }
 
 // The reader's group is new, and no broker can be asked for its offsets.
 func TestOffsetsTopicIsReadableWhileBrokersAreDown(t *testing.T) {
 	t.Parallel()
-	kafka, dir := kafkaWithOffsets(t), t.TempDir()
-	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms")
-	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 3)
-	before, addrs := topicsAt(t, s.Addr()), kafka.Addrs()
-	kafka.Close()
-	i.Stop(t)
-	_, s = run(t, dir, addrs, "--max-drain", "100ms")
-	if now := topicsAt(t, s.Addr()); now[topic.Name].ID != before[topic.Name].ID || now["t"].ID != before["t"].ID || len(now["t"].Partitions) != 1 {
-		t.Errorf("topics are %v, want %v", now, before)
-	}
-	reader := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics(topic.Name))
-	awaitRecords(t, reader, "g commits t at 3", "group reader, deleted false")
-	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 4, asCommand)
-	awaitRecords(t, reader, "g commits t at 4")
-	if err := reader.CommitUncommittedOffsets(t.Context()); err != nil {
-		t.Error(err)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		kafka, dir := kafkaWithOffsets(t), t.TempDir()
+		i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms")
+		cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 3)
+		before, addrs := topicsAt(t, s.Addr()), kafka.Addrs()
+		kafka.Close()
+		i.Stop(t)
+		_, s = run(t, dir, addrs, "--max-drain", "100ms")
+		if now := topicsAt(t, s.Addr()); now[topic.Name].ID != before[topic.Name].ID || now["t"].ID != before["t"].ID || len(now["t"].Partitions) != 1 {
+			t.Errorf("topics are %v, want %v", now, before)
+		}
+		reader := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics(topic.Name))
+		awaitRecords(t, reader, "g commits t at 3", "group reader, deleted false")
+		cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 4, asCommand)
+		awaitRecords(t, reader, "g commits t at 4")
+		if err := reader.CommitUncommittedOffsets(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestEverySidecarServesTheSameOffsetsTopic(t *testing.T) {
 	t.Parallel()
-	kafka := kafkaWithOffsets(t)
-	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "log", "--upstream-offsets", "off")
-	all := []*daemon.Sidecar{first}
-	for _, kind := range []string{"--data-dir=" + t.TempDir(), "--role=client"} {
-		s := start(t, nil, ephemeral("run", kind, "--upstream", kafka.Addrs()[0], "--cluster", "log",
-			"--upstream-offsets", "off", "--join", first.Status().Gossip, "--max-drain", "100ms")...).Sidecar(t)
-		cmdtest.CommitAndFetch(t, s.Addr(), "my-group", "t", int64(len(all)))
-		all = append(all, s)
-	}
-	if _, err := kadm.NewClient(cmdtest.Client(t, first.Addr())).DeleteGroup(t.Context(), "my-group"); err != nil {
-		t.Fatal(err)
-	}
-	const last = "group my-group, deleted true"
-	written := []string{"my-group commits t at 1", "my-group commits t at 2", "my-group deletes t", last}
-	var want []string
-	for i, s := range all {
-		got, contents := awaitRecords(t, cmdtest.Client(t, s.Addr(), kgo.ConsumeTopics(topic.Name)), last)
-		// A commit is written again if the client retries it after a timeout.
-		if contents = slices.Compact(contents); !slices.Equal(contents, written) {
-			t.Errorf("sidecar %d shows %q, want %q", i, contents, written)
+	memnet.Test(t, func(t *testing.T) {
+		kafka := kafkaWithOffsets(t)
+		_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "log", "--upstream-offsets", "off")
+		all := []*daemon.Sidecar{first}
+		for _, kind := range []string{"--data-dir=" + t.TempDir(), "--role=client"} {
+			s := start(t, nil, ephemeral("run", kind, "--upstream", kafka.Addrs()[0], "--cluster", "log",
+				"--upstream-offsets", "off", "--join", first.Status().Gossip, "--max-drain", "100ms")...).Sidecar(t)
+			cmdtest.CommitAndFetch(t, s.Addr(), "my-group", "t", int64(len(all)))
+			all = append(all, s)
 		}
-		if got = append(got, topicsAt(t, s.Addr())[topic.Name].ID.String()); i == 0 {
-			want = got
+		if _, err := kadm.NewClient(cmdtest.Client(t, first.Addr())).DeleteGroup(t.Context(), "my-group"); err != nil {
+			t.Fatal(err)
 		}
-		if !strings.HasPrefix(got[0], "12/0 ") || !slices.Equal(got, want) {
-			t.Errorf("sidecar %d shows %v, the first %v", i, got, want)
+		const last = "group my-group, deleted true"
+		written := []string{"my-group commits t at 1", "my-group commits t at 2", "my-group deletes t", last}
+		var want []string
+		for i, s := range all {
+			got, contents := awaitRecords(t, cmdtest.Client(t, s.Addr(), kgo.ConsumeTopics(topic.Name)), last)
+			// A commit is written again if the client retries it after a timeout.
+			if contents = slices.Compact(contents); !slices.Equal(contents, written) {
+				t.Errorf("sidecar %d shows %q, want %q", i, contents, written)
+			}
+			if got = append(got, topicsAt(t, s.Addr())[topic.Name].ID.String()); i == 0 {
+				want = got
+			}
+			if !strings.HasPrefix(got[0], "12/0 ") || !slices.Equal(got, want) {
+				t.Errorf("sidecar %d shows %v, the first %v", i, got, want)
+			}
 		}
-	}
+	})
 }
 
 func TestCommitsForOffsetsTopicAreNotMirrored(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"mirror", "passthrough"} {
-		t.Run(mode, func(t *testing.T) {
+		memnet.Run(t, mode, func(t *testing.T) {
 			kafka := kafkaWithOffsets(t)
 			upstream := kafka.Addrs()[0]
 			cmdtest.CommitAndFetch(t, upstream, "g", topic.Name, 777)
@@ -217,50 +226,56 @@ func TestCommitsForOffsetsTopicAreNotMirrored(t *testing.T) {
 }
 
 func TestUpstreamGroupStoresOnlyOffsetsTopicCommitsLocally(t *testing.T) {
-	kafka, dir := kafkaWithOffsets(t), t.TempDir()
-	cmdtest.CommitAndFetch(t, kafka.Addrs()[0], "g", topic.Name, 777)
-	i, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "passthrough", "--max-drain", "100ms")
-	for _, group := range []string{"g", "deleted"} {
-		cmdtest.CommitAndFetch(t, s.Addr(), group, "t", 1)
-		cmdtest.CommitAndFetch(t, s.Addr(), group, topic.Name, 4)
-	}
-	client, all := cmdtest.Client(t, s.Addr()), &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}}
-	if byID, err := all.RequestWith(t.Context(), client.SeedBrokers()[0]); err != nil || byID.Version < 10 || len(byID.Groups[0].Topics) != 2 {
-		t.Errorf("by topic ids: %+v, %v", byID, err)
-	}
-	if _, err := kadm.NewClient(client).DeleteGroup(t.Context(), "deleted"); err != nil || positions(t, s.Addr(), "deleted") != "" {
-		t.Errorf("a deleted group has %q: %v", positions(t, s.Addr(), "deleted"), err)
-	}
-	i.Stop(t)
-	_, s = run(t, dir, kafka.Addrs(), "--upstream-offsets", "passthrough", "--offsets-topic", "upstream")
-	if got := positions(t, s.Addr(), "g"); got != "__consumer_offsets 777, t 1" {
-		t.Errorf("with the other setting the group has %q", got)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		kafka, dir := kafkaWithOffsets(t), t.TempDir()
+		cmdtest.CommitAndFetch(t, kafka.Addrs()[0], "g", topic.Name, 777)
+		i, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "passthrough", "--max-drain", "100ms")
+		for _, group := range []string{"g", "deleted"} {
+			cmdtest.CommitAndFetch(t, s.Addr(), group, "t", 1)
+			cmdtest.CommitAndFetch(t, s.Addr(), group, topic.Name, 4)
+		}
+		client, all := cmdtest.Client(t, s.Addr()), &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}}
+		if byID, err := all.RequestWith(t.Context(), client.SeedBrokers()[0]); err != nil || byID.Version < 10 || len(byID.Groups[0].Topics) != 2 {
+			t.Errorf("by topic ids: %+v, %v", byID, err)
+		}
+		if _, err := kadm.NewClient(client).DeleteGroup(t.Context(), "deleted"); err != nil || positions(t, s.Addr(), "deleted") != "" {
+			t.Errorf("a deleted group has %q: %v", positions(t, s.Addr(), "deleted"), err)
+		}
+		i.Stop(t)
+		_, s = run(t, dir, kafka.Addrs(), "--upstream-offsets", "passthrough", "--offsets-topic", "upstream")
+		if got := positions(t, s.Addr(), "g"); got != "__consumer_offsets 777, t 1" {
+			t.Errorf("with the other setting the group has %q", got)
+		}
+	})
 }
 
 func TestInspectingOffsetsTopicReaderImportsNothing(t *testing.T) {
 	t.Parallel()
-	kafka := kafkaWithOffsets(t)
-	_, s := run(t, t.TempDir(), kafka.Addrs())
-	cmdtest.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)
-	for offset := range int64(2) {
-		cmdtest.CommitAndFetch(t, kafka.Addrs()[0], "g", "t", offset)
-		if got := positions(t, s.Addr(), "g"); got != fmt.Sprint("__consumer_offsets 4, t ", offset) {
-			t.Errorf("after an upstream commit of %d: %q", offset, got)
+	memnet.Test(t, func(t *testing.T) {
+		kafka := kafkaWithOffsets(t)
+		_, s := run(t, t.TempDir(), kafka.Addrs())
+		cmdtest.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)
+		for offset := range int64(2) {
+			cmdtest.CommitAndFetch(t, kafka.Addrs()[0], "g", "t", offset)
+			if got := positions(t, s.Addr(), "g"); got != fmt.Sprint("__consumer_offsets 4, t ", offset) {
+				t.Errorf("after an upstream commit of %d: %q", offset, got)
+			}
 		}
-	}
+	})
 }
 
 func TestWithoutBrokersTheTopicsInUseAreListed(t *testing.T) {
-	kafka := kafkaWithOffsets(t)
-	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
-	topicsAt(t, s.Addr()) // cache a full list; the sidecar never returns a partial one, which would hide topics
-	if err := kafka.Cluster.CreateTopic("u", 1, nil); err != nil {
-		t.Fatal(err)
-	}
-	cmdtest.CommitAndFetch(t, s.Addr(), "g", "u", 3)
-	kafka.Close()
-	if got := topicsAt(t, s.Addr()).Names(); !slices.Equal(got, []string{topic.Name, "t", "u"}) {
-		t.Errorf("the topics are %v", got)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		kafka := kafkaWithOffsets(t)
+		_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
+		topicsAt(t, s.Addr()) // cache a full list; the sidecar never returns a partial one, which would hide topics
+		if err := kafka.Cluster.CreateTopic("u", 1, nil); err != nil {
+			t.Fatal(err)
+		}
+		cmdtest.CommitAndFetch(t, s.Addr(), "g", "u", 3)
+		kafka.Close()
+		if got := topicsAt(t, s.Addr()).Names(); !slices.Equal(got, []string{topic.Name, "t", "u"}) {
+			t.Errorf("the topics are %v", got)
+		}
+	})
 }

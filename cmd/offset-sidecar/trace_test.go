@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -115,36 +115,11 @@ func (c *collector) children(t *testing.T, of *span, name string, n int) []*span
 	return c.await(t, name+" in "+of.Name, n, func(s *span) bool { return bytes.Equal(s.ParentSpanId, of.SpanId) && s.Name == name })
 }
 
-// cluster starts three voters and returns them with the active one first.
-func cluster(t *testing.T, kafka []string, more ...string) (all []*daemon.Sidecar) {
-	t.Helper()
-	more = append([]string{"--cluster", "one", "--upstream-offsets", "off"}, more...)
-	_, first := run(t, t.TempDir(), kafka, more...)
-	all = append(all, first)
-	for range 2 {
-		_, s := run(t, t.TempDir(), kafka, append(more, "--join", first.Status().Gossip, "--max-drain", "100ms")...)
-		all = append(all, s)
-	}
-	wait.For(t, "three voters and an active sidecar", func() bool {
-		return !slices.ContainsFunc(all, func(s *daemon.Sidecar) bool {
-			m := s.Members()
-			return !strings.HasPrefix(m.Summary, "3 voters") || !strings.Contains(m.Summary, "active is")
-		})
-	})
-	slices.SortStableFunc(all, func(a, b *daemon.Sidecar) int {
-		if a.Status().Active {
-			return -1
-		}
-		return 0
-	})
-	return all
-}
-
 // One trace shows where a commit spends its time, from the client's sidecar to every replica's disk.
 func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
 	c := startCollector(t)
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	all := cluster(t, kafka.Addrs())
+	all := program.RunVoters(t, kafka.Addrs())
 	cmdtest.Produce(t, all[1].Addr(), "numbers", 0, 1)
 	cmdtest.CommitAndFetch(t, all[1].Addr(), "readers", "numbers", 1)
 
@@ -262,7 +237,7 @@ func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
 	c := startCollector(t)
 	t.Setenv("OTEL_TRACES_SAMPLER", "parentbased_always_off")
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	all := cluster(t, kafka.Addrs())
+	all := program.RunVoters(t, kafka.Addrs())
 	cmdtest.Produce(t, all[0].Addr(), "numbers", 0, 1)
 	code, stdout, stderr := call(t, nil, "trace", "--admin", all[1].Status().Admin, "orders", "60s")
 	if code != 0 || !strings.Contains(stdout, "every request of group orders until ") ||
@@ -349,5 +324,31 @@ func TestARebalanceIsASpanLinkedToItsMembers(t *testing.T) {
 	wait.For(t, "the members' requests", func() bool { return linked("join_group") && linked("sync_group") })
 	if line := fmt.Sprintf(`"trace_id":"%x","span_id":"%x"`, r.TraceId, r.SpanId); !strings.Contains(i.Stderr.String(), line) {
 		t.Errorf("no %s in\n%s", line, i.Stderr.String())
+	}
+}
+
+func TestChangeIsLoggedAndTracedWhateverTheSampler(t *testing.T) {
+	spans := startCollector(t)
+	t.Setenv("OTEL_TRACES_SAMPLER", "always_off")
+	t.Setenv("SUDO_USER", "oncall")
+	broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()
+	cmdtest.FillTopic(t, broker[0], "t")
+	process, s := run(t, t.TempDir(), broker, "--upstream-offsets", "off")
+
+	seek := "groups seek g --topic t --to 1 --reason replay --execute --bootstrap " + s.Addr()
+	if code, out, stderr := call(t, nil, strings.Fields(seek)...); code != exit.OK {
+		t.Fatalf("%s: exit code %d, want 0\n%s%s", seek, code, out, stderr)
+	}
+	span := spans.await(t, "the change", 1, func(s *span) bool { return s.Name == "group change" })[0]
+	for key, want := range map[string]string{
+		"messaging.consumer.group.name": "g", "offset_sidecar.action": "reset",
+		"user.name": "oncall", "offset_sidecar.reason": "replay",
+	} {
+		if got := span.get(key); got != want {
+			t.Errorf("the span's %s is %q, want %q", key, got, want)
+		}
+	}
+	if log := process.Stderr.String(); !strings.Contains(log, `"user":"oncall","reason":"replay"`) {
+		t.Errorf("the log lacks the user and the reason:\n%s", log)
 	}
 }

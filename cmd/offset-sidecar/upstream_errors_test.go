@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -20,28 +21,6 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
-func fakeKafka(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
-	t.Helper()
-	kafka, err := kfake.NewCluster(append(opts, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"))...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(kafka.Close)
-	return kafka
-}
-
-// awaitOutput runs a command until its output contains want, and returns that output.
-func awaitOutput(t *testing.T, want string, args ...string) (text string) {
-	t.Helper()
-	defer func() { t.Logf("%v:\n%s", args, text) }()
-	wait.For(t, want, func() bool {
-		_, stdout, stderr := call(t, nil, args...)
-		text = stdout + stderr
-		return strings.Contains(text, want)
-	})
-	return text
-}
-
 // Fragments of the messages for each diagnosis, for tests in which that diagnosis would be wrong.
 var (
 	blamesACLs     = []string{"lacks the Read ACL", "missing upstream ACLs", "without upstream ACLs"}
@@ -49,61 +28,58 @@ var (
 	blamesProtocol = []string{"does not speak the Kafka protocol", "not a Kafka broker", "cannot reach a Kafka broker"}
 )
 
-func assertLacks(t *testing.T, text string, wrong ...string) {
-	t.Helper()
-	for _, w := range wrong {
-		if strings.Contains(text, w) {
-			t.Errorf("unexpected %q in:\n%s", w, text)
-		}
-	}
-}
-
 func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
-	kafka := fakeKafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"))
-	i, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--max-drain", "100ms")
-	client := cmdtest.Client(t, s.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
-		kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DefaultProduceTopic("t"))
-	if err := client.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
-	i.AwaitLog(t, "has none: the group's offsets are neither imported nor mirrored")
-	i.AwaitLog(t, "has none: groups with existing offsets are not served")
-	status := awaitOutput(t, "groups with existing offsets are not served", "status", "--admin", s.Status().Admin)
-	explain := awaitOutput(t, "the group's offsets are neither imported nor mirrored", "groups", "explain", "-v", "g", "--admin", s.Status().Admin)
-	assertLacks(t, i.Stderr.String()+status+explain, slices.Concat(blamesACLs, blamesOutage, blamesProtocol)...)
-	assertLacks(t, i.Stderr.String()+status+explain, "up to date")
-	client.Close()
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.FakeKafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"))
+		i, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--max-drain", "100ms")
+		client := cmdtest.Client(t, s.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
+			kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DefaultProduceTopic("t"))
+		if err := client.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+		i.AwaitLog(t, "has none: the group's offsets are neither imported nor mirrored")
+		i.AwaitLog(t, "has none: groups with existing offsets are not served")
+		status := awaitOutput(t, "groups with existing offsets are not served", "status", "--admin", s.Status().Admin)
+		explain := awaitOutput(t, "the group's offsets are neither imported nor mirrored", "groups", "explain", "-v", "g", "--admin", s.Status().Admin)
+		cmdtest.AssertLacks(t, i.Stderr.String()+status+explain, slices.Concat(blamesACLs, blamesOutage, blamesProtocol)...)
+		cmdtest.AssertLacks(t, i.Stderr.String()+status+explain, "up to date")
+		client.Close()
+	})
 }
 
 func TestRejectedPasswordIsNamed(t *testing.T) {
-	kafka := fakeKafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"))
-	kafka.ControlKey(int16(kmsg.SASLAuthenticate), func(req kmsg.Request) (kmsg.Response, error, bool) {
-		kafka.KeepControl()
-		response := req.ResponseKind().(*kmsg.SASLAuthenticateResponse) // as Kafka responds; kfake only disconnects
-		response.ErrorCode = kerr.SaslAuthenticationFailed.Code
-		return response, nil, true
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.FakeKafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"))
+		kafka.ControlKey(int16(kmsg.SASLAuthenticate), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			kafka.KeepControl()
+			response := req.ResponseKind().(*kmsg.SASLAuthenticateResponse) // as Kafka responds; kfake only disconnects
+			response.ErrorCode = kerr.SaslAuthenticationFailed.Code
+			return response, nil, true
+		})
+		login, addr := plainLogin(t, "app", "guessed"), kafka.ListenAddrs()[0]
+		i, s := run(t, t.TempDir(), []string{addr}, "--upstream-config", login, "--max-drain", "100ms")
+		i.AwaitLog(t, "upstream rejected the sidecar's login")
+		text := awaitOutput(t, "rejected the sidecar's login", "status", "--admin", s.Status().Admin)
+		text += awaitOutput(t, "rejected the user name or password",
+			"adopt", "--check", "g", "--upstream", addr, "--upstream-config", login, "--config", cmdtest.File(t, "c.yaml", "listen: 127.0.0.1:0"))
+		cmdtest.AssertLacks(t, text+i.Stderr.String(), slices.Concat(blamesOutage, blamesProtocol)...)
+		cmdtest.AssertLacks(t, text+i.Stderr.String(), "guessed")
 	})
-	login, addr := plainLogin(t, "app", "guessed"), kafka.ListenAddrs()[0]
-	i, s := run(t, t.TempDir(), []string{addr}, "--upstream-config", login, "--max-drain", "100ms")
-	i.AwaitLog(t, "upstream rejected the sidecar's login")
-	text := awaitOutput(t, "rejected the sidecar's login", "status", "--admin", s.Status().Admin)
-	text += awaitOutput(t, "rejected the user name or password",
-		"adopt", "--check", "g", "--upstream", addr, "--upstream-config", login, "--config", cmdtest.File(t, "c.yaml", "listen: 127.0.0.1:0"))
-	assertLacks(t, text+i.Stderr.String(), slices.Concat(blamesOutage, blamesProtocol)...)
-	assertLacks(t, text+i.Stderr.String(), "guessed")
 }
 
 func TestUpstreamTimeoutIsReportedAsTimeout(t *testing.T) {
 	t.Parallel()
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { silent.Close() })
-	i, s := run(t, t.TempDir(), []string{silent.Addr().String()}, "--max-drain", "100ms")
-	i.AwaitLog(t, "upstream request timed out")
-	status := awaitOutput(t, "timed out", "status", "--admin", s.Status().Admin)
-	assertLacks(t, status+i.Stderr.String(), blamesProtocol...)
+	memnet.Test(t, func(t *testing.T) {
+		silent, err := memnet.Net(t).Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { silent.Close() })
+		i, s := run(t, t.TempDir(), []string{silent.Addr().String()}, "--max-drain", "100ms")
+		i.AwaitLog(t, "upstream request timed out")
+		status := awaitOutput(t, "timed out", "status", "--admin", s.Status().Admin)
+		cmdtest.AssertLacks(t, status+i.Stderr.String(), blamesProtocol...)
+	})
 }
 
 // truncator drops the last byte of the responses to the requests that its rule selects.
@@ -112,9 +88,12 @@ type truncator struct {
 	rule atomic.Pointer[func(key kmsg.Key, frame []byte) bool]
 }
 
-func (l *truncator) listen(network, addr string) (_ net.Listener, err error) {
-	l.Listener, err = net.Listen(network, addr)
-	return l, err
+// option makes a broker listen through l.
+func (l *truncator) option(t *testing.T) kfake.Opt {
+	return kfake.ListenFn(func(network, addr string) (_ net.Listener, err error) {
+		l.Listener, err = memnet.Net(t).Listen(network, addr)
+		return l, err
+	})
 }
 
 func (l *truncator) Accept() (net.Conn, error) {
@@ -161,23 +140,25 @@ func (c *truncatingConn) Write(p []byte) (int, error) {
 // Tansu 0.6.0 truncates its response to an OffsetFetch for all topics.
 func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
 	t.Parallel()
-	var upstream truncator
-	addrs := fakeKafka(t, kfake.ListenFn(upstream.listen)).ListenAddrs()
-	cmdtest.Produce(t, addrs[0], "t", 0, 10)
-	cmdtest.CommitAndFetch(t, addrs[0], "g", "t", 7)
-	allTopics := func(key kmsg.Key, frame []byte) bool { // version 7 ends with null topics, require_stable and no tags
-		return key == kmsg.OffsetFetch && strings.HasSuffix(string(frame), "g\x00\x00\x00")
-	}
-	upstream.rule.Store(&allTopics)
-	i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms")
-	sameSet(t, cmdtest.Consume(t, s.Addr(), "t", "g", 3), 7, 3)
-	i.AwaitLog(t, "cannot decode upstream response")
-	awaitOutput(t, "cannot decode the upstream response for OffsetFetch", "status", "--admin", s.Status().Admin)
-	upstream.rule.Store(nil)
-	direct := kadm.NewClient(cmdtest.Client(t, addrs[0]))
-	wait.For(t, "the commit is mirrored", func() bool {
-		offsets, _ := direct.FetchOffsets(t.Context(), "g")
-		return offsets["t"][0].At == 10
+	memnet.Test(t, func(t *testing.T) {
+		var upstream truncator
+		addrs := cmdtest.FakeKafka(t, upstream.option(t)).ListenAddrs()
+		cmdtest.Produce(t, addrs[0], "t", 0, 10)
+		cmdtest.CommitAndFetch(t, addrs[0], "g", "t", 7)
+		allTopics := func(key kmsg.Key, frame []byte) bool { // version 7 ends with null topics, require_stable and no tags
+			return key == kmsg.OffsetFetch && strings.HasSuffix(string(frame), "g\x00\x00\x00")
+		}
+		upstream.rule.Store(&allTopics)
+		i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms")
+		sameSet(t, cmdtest.Consume(t, s.Addr(), "t", "g", 3), 7, 3)
+		i.AwaitLog(t, "cannot decode upstream response")
+		awaitOutput(t, "cannot decode the upstream response for OffsetFetch", "status", "--admin", s.Status().Admin)
+		upstream.rule.Store(nil)
+		direct := kadm.NewClient(cmdtest.Client(t, addrs[0]))
+		wait.For(t, "the commit is mirrored", func() bool {
+			offsets, _ := direct.FetchOffsets(t.Context(), "g")
+			return offsets["t"][0].At == 10
+		})
 	})
 }
 
@@ -185,15 +166,14 @@ func TestUndecodableResponseBlocksNewGroupsOnlyIfTheyCannotBeRead(t *testing.T) 
 	t.Parallel()
 	for _, broken := range []kmsg.Key{kmsg.FindCoordinator, kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe,
 		kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.OffsetCommit} {
-		var upstream truncator
-		addrs := fakeKafka(t, kfake.ListenFn(upstream.listen)).ListenAddrs()
-		cmdtest.Produce(t, addrs[0], "t", 0, 3)
-		rule := func(key kmsg.Key, _ []byte) bool { return key == broken }
-		upstream.rule.Store(&rule)
-		i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms", "--max-drain", "100ms")
-		// The groups of all cases start now, so that their waits of 5 s overlap.
-		client := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
-		defer t.Run(broken.Name(), func(t *testing.T) {
+		memnet.Run(t, broken.Name(), func(t *testing.T) {
+			var upstream truncator
+			addrs := cmdtest.FakeKafka(t, upstream.option(t)).ListenAddrs()
+			cmdtest.Produce(t, addrs[0], "t", 0, 3)
+			rule := func(key kmsg.Key, _ []byte) bool { return key == broken }
+			upstream.rule.Store(&rule)
+			i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms", "--max-drain", "100ms")
+			client := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
 			if broken != kmsg.JoinGroup && broken != kmsg.OffsetCommit {
 				awaitOutput(t, "cannot serve this group yet", "groups", "explain", "g", "--admin", s.Status().Admin)
 				upstream.rule.Store(nil)

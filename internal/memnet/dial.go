@@ -37,7 +37,7 @@ func (h *Host) DialContext(ctx context.Context, network, addr string) (net.Conn,
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}
 	if remote.Addr().IsUnspecified() {
-		remote = netip.AddrPortFrom(loopback, remote.Port())
+		remote = netip.AddrPortFrom(localhost, remote.Port())
 	}
 	l, err := h.awaitListener(ctx, remote)
 	if err != nil {

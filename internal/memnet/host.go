@@ -13,7 +13,7 @@ import (
 // The ports that a host picks for port 0 and for outgoing streams.
 const firstFreePort, freePorts = 32768, 28000
 
-var loopback = netip.MustParseAddr("127.0.0.1")
+var localhost = netip.MustParseAddr("127.0.0.1")
 
 // Host is a machine or a pod. It implements hostnet.Stack.
 type Host struct {
@@ -61,7 +61,7 @@ func (h *Host) Up() {
 // InterfaceAddrs is like [net.InterfaceAddrs].
 func (h *Host) InterfaceAddrs() ([]net.Addr, error) {
 	mask := net.CIDRMask(8, 32)
-	return []net.Addr{&net.IPNet{IP: loopback.AsSlice(), Mask: mask}, &net.IPNet{IP: h.ip.AsSlice(), Mask: mask}}, nil
+	return []net.Addr{&net.IPNet{IP: localhost.AsSlice(), Mask: mask}, &net.IPNet{IP: h.ip.AsSlice(), Mask: mask}}, nil
 }
 
 // LookupHost is like [net.Resolver.LookupHost].
@@ -82,7 +82,7 @@ func (h *Host) lookup(name string) (ips []netip.Addr, err error) {
 		return []netip.Addr{ip.Unmap()}, nil
 	}
 	if name == "localhost" {
-		return []netip.Addr{loopback}, nil
+		return []netip.Addr{localhost}, nil
 	}
 
 	for _, other := range h.network.hosts {
@@ -119,10 +119,13 @@ func (h *Host) resolve(addr string) (netip.AddrPort, error) {
 
 // sourceFor returns the address from which h sends to ip.
 func (h *Host) sourceFor(ip netip.Addr) netip.Addr {
-	if ip.IsLoopback() {
-		return ip
+	switch {
+	case !ip.IsLoopback():
+		return h.ip
+	case ip.Is4():
+		return localhost
 	}
-	return h.ip
+	return ip
 }
 
 func (h *Host) pickPort() uint16 {

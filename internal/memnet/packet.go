@@ -84,7 +84,10 @@ func (p *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 		return len(b), nil
 	}
 	if receiver := socketAt(to.packets, remote); receiver != nil {
-		from := netip.AddrPortFrom(p.host.sourceFor(remote.Addr()), p.local.Port())
+		from := p.local
+		if from.Addr().IsUnspecified() {
+			from = netip.AddrPortFrom(p.host.sourceFor(remote.Addr()), from.Port())
+		}
 		receiver.enqueue(packet{bytes.Clone(b), from, time.Now().Add(link.Delay)})
 	}
 	return len(b), nil

@@ -14,6 +14,9 @@ import (
 // lingerTime is how long goroutines may outlive a test, such as those of serf that wait for their next tick.
 const lingerTime = 2 * time.Hour
 
+// startTime is when each Test starts. A bubble's own start, in 2000, would put the dates in tests into the future.
+var startTime = time.Date(2030, time.January, 1, 12, 0, 0, 0, time.UTC)
+
 // localHosts has the host of each running Test, by testing.TB.
 var localHosts sync.Map
 
@@ -22,6 +25,7 @@ var localHosts sync.Map
 func Test(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(startTime))
 		localHosts.Store(t, New().AddHost())
 		t.Cleanup(func() {
 			time.Sleep(lingerTime)
@@ -29,6 +33,12 @@ func Test(t *testing.T, test func(*testing.T)) {
 		})
 		test(t)
 	})
+}
+
+// Run runs test in Test, as a subtest. A bubble cannot have subtests of its own.
+func Run(t *testing.T, name string, test func(*testing.T)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) { Test(t, test) })
 }
 
 // Local returns the host that Test has given to t.
@@ -48,6 +58,12 @@ func Net(t testing.TB) hostnet.Host {
 		return host.(*Host).Net()
 	}
 	return hostnet.Host{}
+}
+
+// IsFake reports whether t is in Test.
+func IsFake(t testing.TB) bool {
+	_, ok := localHosts.Load(t)
+	return ok
 }
 
 // Network returns the network that h is part of.

@@ -26,3 +26,20 @@ func (m *Mutex) Unlock() {
 		panic("slowlock: unlock of an unlocked mutex")
 	}
 }
+
+// OnceValue is like [sync.OnceValue] for a function that waits. If f panics, the next caller calls it again.
+func OnceValue[T any](f func() T) func() T {
+	var m Mutex
+	var value T
+	isKnown := false
+
+	return func() T {
+		m.Lock()
+		defer m.Unlock()
+		if !isKnown {
+			value = f()
+			isKnown = true
+		}
+		return value
+	}
+}

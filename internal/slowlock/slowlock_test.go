@@ -25,3 +25,24 @@ func TestHoldersTakeTurnsWhileTheFakeClockAdvances(t *testing.T) {
 		}
 	})
 }
+
+func TestCallersOfOnceValueShareOneSlowCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		calls := 0
+		get := OnceValue(func() int {
+			time.Sleep(time.Second)
+			calls++
+			return calls
+		})
+
+		var callers sync.WaitGroup
+		for range 3 {
+			callers.Go(func() {
+				if got := get(); got != 1 {
+					t.Errorf("got the result of call %d, want that of the first", got)
+				}
+			})
+		}
+		callers.Wait()
+	})
+}

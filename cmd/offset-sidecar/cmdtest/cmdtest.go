@@ -9,14 +9,18 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -37,6 +41,10 @@ func Kafka(t *testing.T, dir string, limit int64) *devkafka.Kafka {
 func Client(t *testing.T, addr string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	defaults := []kgo.Opt{kgo.SeedBrokers(addr), kgo.Dialer(memnet.Net(t).Connect), kgo.AllowAutoTopicCreation()}
+	if memnet.IsFake(t) {
+		// A periodic commit waits for a join in progress with a mutex, which stops the fake clock.
+		defaults = append(defaults, kgo.AutoCommitInterval(24*time.Hour))
+	}
 	c, err := kgo.NewClient(append(defaults, options...)...)
 	if err != nil {
 		t.Fatal(err)
@@ -149,3 +157,51 @@ func File(t *testing.T, name, content string) string {
 // ClosedAddr is an address on which nothing listens. A port that a test has just closed would not do, because the
 // kernel may give it to a sidecar of another test.
 const ClosedAddr = "127.0.0.1:1"
+
+// Commit commits offset in both partitions of a topic for each group.
+func Commit(t *testing.T, addr, topic string, offset int64, groups ...string) {
+	t.Helper()
+	admin := kadm.NewClient(Client(t, addr))
+	for _, group := range groups {
+		offsets := kadm.Offsets{}
+		for partition := range int32(2) {
+			offsets.Add(kadm.Offset{Topic: topic, Partition: partition, At: offset, LeaderEpoch: -1, Metadata: "m"})
+		}
+		if err := admin.CommitAllOffsets(context.Background(), group, offsets); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// FillTopic writes some records to each partition of a new topic.
+func FillTopic(t *testing.T, addr, topic string) {
+	t.Helper()
+	client := Client(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for i := range int32(4 * 10) {
+		if err := client.ProduceSync(context.Background(), &kgo.Record{Topic: topic, Partition: i % 4}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// FakeKafka starts a plain kfake broker with the topic t, which stops when the test ends. opts take precedence.
+func FakeKafka(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
+	t.Helper()
+	defaults := []kfake.Opt{kfake.NumBrokers(1), kfake.SeedTopics(1, "t"), kfake.ListenFn(memnet.Net(t).Listen)}
+	kafka, err := kfake.NewCluster(append(defaults, opts...)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(kafka.Close)
+	return kafka
+}
+
+// AssertLacks checks that text contains none of the wrong strings.
+func AssertLacks(t *testing.T, text string, wrong ...string) {
+	t.Helper()
+	for _, w := range wrong {
+		if strings.Contains(text, w) {
+			t.Errorf("unexpected %q in:\n%s", w, text)
+		}
+	}
+}

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"log/slog"
-	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -11,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -54,6 +54,7 @@ func startPod(t *testing.T, kafka *devkafka.Kafka, name, join string, extra ...s
 		t.Fatal(err)
 	}
 	config.Peers.Pod = name
+	config.Net = memnet.Net(t)
 	p := &testPod{t: t}
 	if p.Sidecar, err = Open(config, slog.New(slog.NewTextHandler(&p.log, nil))); err != nil {
 		t.Fatal(err)
@@ -86,7 +87,7 @@ func (p *testPod) awaitSummary(texts ...string) {
 
 // blockedAddr returns a --join address at which a peer may be running, but cannot be reached.
 func blockedAddr(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := memnet.Net(t).Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,69 +99,79 @@ func scopedGroup(p *testPod) string { return "__offset_sidecar.shop." + p.identi
 
 func TestSameNameInOtherNamespacesIsIndependent(t *testing.T) {
 	t.Parallel()
-	kafka := startKafka(t)
-	released := startPod(t, kafka, "released", cmdtest.ClosedAddr)
-	released.awaitLease("__offset_sidecar.shop")
-	for _, p := range []*testPod{
-		startPod(t, kafka, "staging", cmdtest.ClosedAddr, "namespace=staging", "kubernetes-ca=east"),
-		startPod(t, kafka, "east", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=east"),
-		startPod(t, kafka, "west", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=west"),
-	} {
-		p.awaitLease(scopedGroup(p))
-	}
-	released.awaitLease("__offset_sidecar.shop")
+	memnet.Test(t, func(t *testing.T) {
+		kafka := startKafka(t)
+		released := startPod(t, kafka, "released", cmdtest.ClosedAddr)
+		released.awaitLease("__offset_sidecar.shop")
+		for _, p := range []*testPod{
+			startPod(t, kafka, "staging", cmdtest.ClosedAddr, "namespace=staging", "kubernetes-ca=east"),
+			startPod(t, kafka, "east", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=east"),
+			startPod(t, kafka, "west", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=west"),
+		} {
+			p.awaitLease(scopedGroup(p))
+		}
+		released.awaitLease("__offset_sidecar.shop")
+	})
 }
 
 func TestUpgradeKeepsUnscopedLease(t *testing.T) {
 	t.Parallel()
-	kafka := startKafka(t)
-	old := startPod(t, kafka, "old", cmdtest.ClosedAddr)
-	old.awaitLease("__offset_sidecar.shop")
+	memnet.Test(t, func(t *testing.T) {
+		kafka := startKafka(t)
+		old := startPod(t, kafka, "old", cmdtest.ClosedAddr)
+		old.awaitLease("__offset_sidecar.shop")
 
-	cutOff := startPod(t, kafka, "cut-off", blockedAddr(t), "namespace=default")
-	cutOff.awaitSummary("the cluster name shop is in use by pod old at 127.0.0.1", "check that --join resolves to it")
-	cutOff.stop()
+		cutOff := startPod(t, kafka, "cut-off", blockedAddr(t), "namespace=default")
+		cutOff.awaitSummary("the cluster name shop is in use by pod old at 127.0.0.1", "check that --join resolves to it")
+		cutOff.stop()
 
-	upgraded := startPod(t, kafka, "new", old.node().GossipAddr(), "namespace=default")
-	wait.For(t, "the new pod has a replica", func() bool { return upgraded.node().Status().ClusterID != "" })
-	old.stop()
-	upgraded.awaitLease("__offset_sidecar.shop")
+		upgraded := startPod(t, kafka, "new", old.node().GossipAddr(), "namespace=default")
+		wait.For(t, "the new pod has a replica", func() bool { return upgraded.node().Status().ClusterID != "" })
+		old.stop()
+		upgraded.awaitLease("__offset_sidecar.shop")
+	})
 }
 
 func TestScopeOutlivesRotatedCA(t *testing.T) {
 	t.Parallel()
-	kafka := startKafka(t)
-	before := startPod(t, kafka, "before", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=one")
-	before.awaitLease(scopedGroup(before))
-	after := startPod(t, kafka, "after", before.node().GossipAddr(), "namespace=default", "kubernetes-ca=two")
-	wait.For(t, "the new pod has a replica", func() bool { return after.node().Status().ClusterID != "" })
-	before.stop()
-	after.awaitLease(scopedGroup(before))
+	memnet.Test(t, func(t *testing.T) {
+		kafka := startKafka(t)
+		before := startPod(t, kafka, "before", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=one")
+		before.awaitLease(scopedGroup(before))
+		after := startPod(t, kafka, "after", before.node().GossipAddr(), "namespace=default", "kubernetes-ca=two")
+		wait.For(t, "the new pod has a replica", func() bool { return after.node().Status().ClusterID != "" })
+		before.stop()
+		after.awaitLease(scopedGroup(before))
+	})
 }
 
 func TestLosersJoinWinnerWithoutDNS(t *testing.T) {
 	t.Parallel()
-	kafka := startKafka(t)
-	a := startPod(t, kafka, "a", cmdtest.ClosedAddr, "namespace=default")
-	b := startPod(t, kafka, "b", cmdtest.ClosedAddr, "namespace=default")
-	wait.For(t, "both are in one cluster", func() bool {
-		id := a.node().Status().ClusterID
-		return id != "" && id == b.node().Status().ClusterID
+	memnet.Test(t, func(t *testing.T) {
+		kafka := startKafka(t)
+		a := startPod(t, kafka, "a", cmdtest.ClosedAddr, "namespace=default")
+		b := startPod(t, kafka, "b", cmdtest.ClosedAddr, "namespace=default")
+		wait.For(t, "both are in one cluster", func() bool {
+			id := a.node().Status().ClusterID
+			return id != "" && id == b.node().Status().ClusterID
+		})
 	})
 }
 
 func TestRestartAfterCleanStopLogsNoWarning(t *testing.T) {
 	t.Parallel()
-	kafka := startKafka(t)
-	for _, name := range []string{"first", "second"} {
-		p := startPod(t, kafka, name, cmdtest.ClosedAddr, "namespace=default")
-		p.awaitLease(scopedGroup(p))
-		p.stop()
-		if log := p.log.String(); strings.Contains(log, "level=WARN") ||
-			strings.Contains(log, "previous sidecar cluster was stopped") != (name == "second") {
-			t.Errorf("%s: unexpected log", name)
+	memnet.Test(t, func(t *testing.T) {
+		kafka := startKafka(t)
+		for _, name := range []string{"first", "second"} {
+			p := startPod(t, kafka, name, cmdtest.ClosedAddr, "namespace=default")
+			p.awaitLease(scopedGroup(p))
+			p.stop()
+			if log := p.log.String(); strings.Contains(log, "level=WARN") ||
+				strings.Contains(log, "previous sidecar cluster was stopped") != (name == "second") {
+				t.Errorf("%s: unexpected log", name)
+			}
 		}
-	}
+	})
 }
 
 // denyScopedNames makes the broker act as if the ACLs had only the names that versions without a scope use.
@@ -190,24 +201,28 @@ func denyScopedNames(kafka *devkafka.Kafka) {
 
 func TestACLsForUnscopedNamesSuffice(t *testing.T) {
 	t.Parallel()
-	kafka := startKafka(t)
-	denyScopedNames(kafka)
-	startPod(t, kafka, "shop-0", cmdtest.ClosedAddr, "namespace=default").awaitLease("__offset_sidecar.shop")
-	startPod(t, kafka, "shop-1", cmdtest.ClosedAddr, "namespace=staging").awaitSummary(
-		"in use by pod shop-0 in namespace default at 127.0.0.1",
-		"grant the ACLs for __offset_sidecar.shop on __offset_sidecar.shop.staging too")
+	memnet.Test(t, func(t *testing.T) {
+		kafka := startKafka(t)
+		denyScopedNames(kafka)
+		startPod(t, kafka, "shop-0", cmdtest.ClosedAddr, "namespace=default").awaitLease("__offset_sidecar.shop")
+		startPod(t, kafka, "shop-1", cmdtest.ClosedAddr, "namespace=staging").awaitSummary(
+			"in use by pod shop-0 in namespace default at 127.0.0.1",
+			"grant the ACLs for __offset_sidecar.shop on __offset_sidecar.shop.staging too")
+	})
 }
 
 func TestLeaseConflictNamesHolder(t *testing.T) {
 	t.Parallel()
-	kafka := startKafka(t)
-	alone := []string{"bootstrap-arbiter=", "bootstrap-expect=1", "namespace=default"}
-	startPod(t, kafka, "shop-0", cmdtest.ClosedAddr, alone...).awaitLease("__offset_sidecar.shop.default")
-	second := startPod(t, kafka, "shop-1", cmdtest.ClosedAddr, alone...)
-	holder := mirror.Identity{Pod: "shop-0", Namespace: "default", Address: "127.0.0.1"}.String()
-	wait.For(t, "the status and the log name the holder", func() bool {
-		up := second.Status().Upstream
-		return strings.Contains(up.Warning, holder) && strings.Contains(up.Hint, "different --cluster") &&
-			strings.Contains(second.log.String(), holder)
+	memnet.Test(t, func(t *testing.T) {
+		kafka := startKafka(t)
+		alone := []string{"bootstrap-arbiter=", "bootstrap-expect=1", "namespace=default"}
+		startPod(t, kafka, "shop-0", cmdtest.ClosedAddr, alone...).awaitLease("__offset_sidecar.shop.default")
+		second := startPod(t, kafka, "shop-1", cmdtest.ClosedAddr, alone...)
+		holder := mirror.Identity{Pod: "shop-0", Namespace: "default", Address: "127.0.0.1"}.String()
+		wait.For(t, "the status and the log name the holder", func() bool {
+			up := second.Status().Upstream
+			return strings.Contains(up.Warning, holder) && strings.Contains(up.Hint, "different --cluster") &&
+				strings.Contains(second.log.String(), holder)
+		})
 	})
 }

@@ -3,7 +3,6 @@ package daemon
 import (
 	"errors"
 	"log/slog"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -44,33 +44,35 @@ func TestStoppingStaysWithinTheGracePeriod(t *testing.T) {
 // The only sidecar has no successor when SIGTERM arrives. Its replacement joins while a client is still connected.
 func TestSidecarStepsDownForPeerThatJoinsDuringDrain(t *testing.T) {
 	t.Parallel()
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	process := serve(t, t.TempDir(), kafka.Addrs())
-	old := process.sidecar(t)
-	client, err := net.Dial("tcp", old.Addr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	wait.For(t, "the client is connected", func() bool { return old.proxy.Clients() == 1 })
-	var stopping sync.WaitGroup
-	stopping.Go(func() { process.stop(t) })
-	wait.For(t, "the sidecar drains", old.draining.Load)
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		process := serve(t, t.TempDir(), kafka.Addrs())
+		old := process.sidecar(t)
+		client, err := memnet.Net(t).Connect(t.Context(), "tcp", old.Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		wait.For(t, "the client is connected", func() bool { return old.proxy.Clients() == 1 })
+		var stopping sync.WaitGroup
+		stopping.Go(func() { process.stop(t) })
+		wait.For(t, "the sidecar drains", old.draining.Load)
 
-	next := serve(t, t.TempDir(), kafka.Addrs(), old.node().GossipAddr()).sidecar(t)
-	wait.For(t, "the replacement has a replica", func() bool {
-		return next.node().Status().Role != replicate.RoleForwarder
+		next := serve(t, t.TempDir(), kafka.Addrs(), old.node().GossipAddr()).sidecar(t)
+		wait.For(t, "the replacement has a replica", func() bool {
+			return next.node().Status().Role != replicate.RoleForwarder
+		})
+		_ = client.Close()
+		stopping.Wait()
+		wait.For(t, "the replacement is active", func() bool { return next.coordinator().Status().Active })
 	})
-	_ = client.Close()
-	stopping.Wait()
-	wait.For(t, "the replacement is active", func() bool { return next.coordinator().Status().Active })
 }
 
 // A peer that gets a leadership transfer late starts an election, perhaps while the leader is releasing its groups.
 func TestElectionDuringStopLeavesNoGroupClaimed(t *testing.T) {
 	t.Parallel()
-	t.Run("one sidecar", func(t *testing.T) { testElectionDuringStop(t, 1) })
-	t.Run("three sidecars", func(t *testing.T) { testElectionDuringStop(t, 3) })
+	memnet.Run(t, "one sidecar", func(t *testing.T) { testElectionDuringStop(t, 1) })
+	memnet.Run(t, "three sidecars", func(t *testing.T) { testElectionDuringStop(t, 3) })
 }
 
 func testElectionDuringStop(t *testing.T, size int) {

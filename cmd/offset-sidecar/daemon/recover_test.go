@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/recovery"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -24,48 +25,50 @@ func (d *disconnects) OnBrokerDisconnect(kgo.BrokerMetadata, net.Conn) { d.Add(1
 // The sidecar recovers from its replica or, if that is stale, from the upstream offsets.
 func TestRecoveryKeepsConnectionsAndAddresses(t *testing.T) {
 	t.Parallel()
-	addr := loopback.Private() // a recovery reopens the peer ports
-	p := startPod(t, startKafka(t), "a", cmdtest.ClosedAddr, "namespace=default", "gossip="+addr, "peer="+addr)
-	p.awaitLease(scopedGroup(p))
-	p.stopWatcher()
-	cmdtest.Produce(t, p.Addr(), "numbers", 0, 1)
-	cmdtest.CommitAndFetch(t, p.Addr(), "readers", "numbers", 3)
-	var closed disconnects
-	client := cmdtest.Client(t, p.Addr(), kgo.WithHooks(&closed), kgo.ConnIdleTimeout(wait.Timeout))
-	use := func() {
-		wait.NoError(t, func() error {
-			offsets, err := kadm.NewClient(client).FetchOffsets(t.Context(), "readers")
-			if o, _ := offsets.Lookup("numbers", 0); err == nil && o.At != 3 {
-				t.Fatalf("the offsets are %+v", offsets)
+	memnet.Test(t, func(t *testing.T) {
+		addr := loopback.Private() // a recovery reopens the peer ports
+		p := startPod(t, startKafka(t), "a", cmdtest.ClosedAddr, "namespace=default", "gossip="+addr, "peer="+addr)
+		p.awaitLease(scopedGroup(p))
+		p.stopWatcher()
+		cmdtest.Produce(t, p.Addr(), "numbers", 0, 1)
+		cmdtest.CommitAndFetch(t, p.Addr(), "readers", "numbers", 3)
+		var closed disconnects
+		client := cmdtest.Client(t, p.Addr(), kgo.WithHooks(&closed), kgo.ConnIdleTimeout(wait.Timeout))
+		use := func() {
+			wait.NoError(t, func() error {
+				offsets, err := kadm.NewClient(client).FetchOffsets(t.Context(), "readers")
+				if o, _ := offsets.Lookup("numbers", 0); err == nil && o.At != 3 {
+					t.Fatalf("the offsets are %+v", offsets)
+				}
+				return err
+			})
+			if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "numbers"}).FirstErr(); err != nil {
+				t.Fatal(err)
 			}
-			return err
-		})
-		if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "numbers"}).FirstErr(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	use()
-	for i, source := range []string{"local replica", "upstream offsets"} {
-		staleBefore := []time.Time{{}, time.Now().Add(time.Hour)}[i]
-		before, topicID := p.node().Status(), p.offsetsTopic.ID()
-		plan := recovery.Plan{Action: recovery.RecoverReplica, Ancestor: before.ClusterID, StaleBefore: staleBefore}
-		if err := p.replaceCore(recovery.Order{Plan: plan, Deadline: time.Now().Add(time.Hour)}); err != nil {
-			t.Fatal(err)
 		}
 		use()
-		after := p.node().Status()
-		if after.GossipAddr != before.GossipAddr || after.PeerAddr != before.PeerAddr ||
-			!replicate.Supersedes(after.ClusterID, before.ClusterID) || p.offsetsTopic.ID() == topicID {
-			t.Errorf("%s: the node has changed from %+v to %+v", source, before, after)
+		for i, source := range []string{"local replica", "upstream offsets"} {
+			staleBefore := []time.Time{{}, time.Now().Add(time.Hour)}[i]
+			before, topicID := p.node().Status(), p.offsetsTopic.ID()
+			plan := recovery.Plan{Action: recovery.RecoverReplica, Ancestor: before.ClusterID, StaleBefore: staleBefore}
+			if err := p.replaceCore(recovery.Order{Plan: plan, Deadline: time.Now().Add(time.Hour)}); err != nil {
+				t.Fatal(err)
+			}
+			use()
+			after := p.node().Status()
+			if after.GossipAddr != before.GossipAddr || after.PeerAddr != before.PeerAddr ||
+				!replicate.Supersedes(after.ClusterID, before.ClusterID) || p.offsetsTopic.ID() == topicID {
+				t.Errorf("%s: the node has changed from %+v to %+v", source, before, after)
+			}
+			if strings.Count(p.log.String(), "recovering from the "+source) != 1 || closed.Load() > 0 {
+				t.Errorf("%s: unexpected log, or %d closed connections", source, closed.Load())
+			}
+			wait.For(t, "the broker ports are saved again", func() bool {
+				saved, _ := p.node().Local().Get("proxy/brokers")
+				return saved != nil
+			})
 		}
-		if strings.Count(p.log.String(), "recovering from the "+source) != 1 || closed.Load() > 0 {
-			t.Errorf("%s: unexpected log, or %d closed connections", source, closed.Load())
-		}
-		wait.For(t, "the broker ports are saved again", func() bool {
-			saved, _ := p.node().Local().Get("proxy/brokers")
-			return saved != nil
-		})
-	}
+	})
 }
 
 func TestSessionsCountFromTheLatestSignOfTheLostCluster(t *testing.T) {

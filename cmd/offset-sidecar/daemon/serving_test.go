@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
@@ -37,6 +38,7 @@ func serve(t *testing.T, dir string, upstreams []string, join ...string) *testPr
 		t.Fatal(err)
 	}
 	config.Peers.Join = join
+	config.Net = memnet.Net(t)
 	s := &testProcess{ready: make(chan *Sidecar, 1), signals: make(chan os.Signal, 1), exited: make(chan error, 1)}
 	p := Process{Signals: s.signals, OnReady: func(now *Sidecar) { s.ready <- now },
 		Exit: func(code int) { t.Errorf("unexpected immediate exit with code %d", code) }}

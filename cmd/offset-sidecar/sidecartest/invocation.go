@@ -196,3 +196,40 @@ func (i *Invocation) AwaitLog(t *testing.T, want string) {
 	defer func() { t.Log(i.Stderr.String()) }()
 	wait.For(t, want, func() bool { return strings.Contains(i.Stderr.String(), want) })
 }
+
+// AwaitOutput runs a command until its output contains want, and returns that output.
+func (program Program) AwaitOutput(t *testing.T, want string, args ...string) (text string) {
+	t.Helper()
+	defer func() { t.Logf("%v:\n%s", args, text) }()
+	wait.For(t, want, func() bool {
+		_, stdout, stderr := program.Call(t, nil, args...)
+		text = stdout + stderr
+		return strings.Contains(text, want)
+	})
+	return text
+}
+
+// RunVoters starts three voters and returns them with the active one first.
+func (program Program) RunVoters(t *testing.T, kafka []string, more ...string) (all []*daemon.Sidecar) {
+	t.Helper()
+	more = append([]string{"--cluster", "one", "--upstream-offsets", "off"}, more...)
+	_, first := program.Run(t, t.TempDir(), kafka, more...)
+	all = append(all, first)
+	for range 2 {
+		_, s := program.Run(t, t.TempDir(), kafka, append(more, "--join", first.Status().Gossip, "--max-drain", "100ms")...)
+		all = append(all, s)
+	}
+	wait.For(t, "three voters and an active sidecar", func() bool {
+		return !slices.ContainsFunc(all, func(s *daemon.Sidecar) bool {
+			m := s.Members()
+			return !strings.HasPrefix(m.Summary, "3 voters") || !strings.Contains(m.Summary, "active is")
+		})
+	})
+	slices.SortStableFunc(all, func(a, b *daemon.Sidecar) int {
+		if a.Status().Active {
+			return -1
+		}
+		return 0
+	})
+	return all
+}

@@ -19,6 +19,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/urfave/cli/v2"
 )
 
 const (
@@ -30,8 +31,16 @@ const (
 var errEmptyGroupID = errors.New(`group "": the empty group id cannot be migrated because consumers cannot join it; ` +
 	"to copy its offsets, see 'offset-sidecar groups import --help'")
 
-// Adopt implements 'adopt'.
-func Adopt(c *subcommand.Invocation) error {
+// Command returns the subcommand 'adopt'.
+func Command(p *subcommand.Program) *cli.Command {
+	return p.NewCommand("adopt GROUP…",
+		"migrate groups to the sidecars without stopping their consumers; without --execute, show their owners",
+		adopt, checks.AdoptFlag, audit.Flags(), remote.BootstrapFlag, subcommand.OutputFlag,
+		subcommand.Flags("run", "upstream", "upstream-config", "upstream-offsets", "admin"))
+}
+
+// adopt implements 'adopt'.
+func adopt(c *subcommand.Invocation) error {
 	if c.IsSet("check") {
 		return checks.AdoptCheck(c)
 	}

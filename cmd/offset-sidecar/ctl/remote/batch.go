@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -107,7 +108,7 @@ func (c *Client) newBatch(ctx context.Context, node int32, ids []string) api.Ups
 
 	b := &batch{Client: c, responses: map[int16]func() map[string]kmsg.Response{}}
 	for _, req := range requests {
-		b.responses[req.Key()] = sync.OnceValue(func() map[string]kmsg.Response { return c.sendBatch(ctx, node, req) })
+		b.responses[req.Key()] = slowlock.OnceValue(func() map[string]kmsg.Response { return c.sendBatch(ctx, node, req) })
 	}
 	return b
 }

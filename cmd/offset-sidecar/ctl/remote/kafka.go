@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
@@ -20,6 +19,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -131,7 +131,7 @@ func clientOpts(security *auth.Config, dial auth.DialFunc) []kgo.Opt {
 
 // dialer returns a function that dials, and adds the likely fix if it cannot reach an advertised address.
 func (k *Kafka) dialer(flag string, seeds []string) auth.DialFunc {
-	forwardHint := sync.OnceValue(k.brokerForwardHint)
+	forwardHint := slowlock.OnceValue(k.brokerForwardHint)
 
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		ctx, cancel := dns.WithTimeout(ctx, connectTimeout)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -70,7 +71,7 @@ func (k *Kafka) listOffsetsUntil(
 
 	responses := map[int32]func() OffsetLookup{}
 	for node, partitions := range partitionsByLeader(topics) {
-		responses[node] = sync.OnceValue(func() OffsetLookup { return k.askLeader(ctx, node, timestamp, partitions) })
+		responses[node] = slowlock.OnceValue(func() OffsetLookup { return k.askLeader(ctx, node, timestamp, partitions) })
 		go responses[node]()
 	}
 

@@ -1,4 +1,4 @@
-package main
+package groups_test
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -26,8 +27,8 @@ func TestManyGroupsAreReadInBatches(t *testing.T) {
 		"newest": {kversion.Stable(), 30},
 		"2.8":    {kversion.V2_8_0(), groups + 30}, // its OffsetFetch names one group
 	} {
-		t.Run(name, func(t *testing.T) {
-			kafka := fakeKafka(t, kfake.MaxVersions(c.versions), kfake.SeedTopics(2, "a"))
+		memnet.Run(t, name, func(t *testing.T) {
+			kafka := cmdtest.FakeKafka(t, kfake.MaxVersions(c.versions), kfake.SeedTopics(2, "a"))
 			addr := kafka.ListenAddrs()[0]
 			exported := commitMany(t, addr, groups)
 			var requests atomic.Int32
@@ -69,32 +70,36 @@ func commitMany(t *testing.T, addr string, n int64) string {
 
 func TestGroupsThatFailInABatchAreReadAlone(t *testing.T) {
 	t.Parallel()
-	kafka := fakeKafka(t, kfake.SeedTopics(2, "a"))
-	addr := kafka.ListenAddrs()[0]
-	exported := commitMany(t, addr, 20)
-	kafka.ControlKey(kmsg.OffsetFetch.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
-		return api.ErrorResponse(req, kerr.NotCoordinator.Code), nil, true
-	})
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.FakeKafka(t, kfake.SeedTopics(2, "a"))
+		addr := kafka.ListenAddrs()[0]
+		exported := commitMany(t, addr, 20)
+		kafka.ControlKey(kmsg.OffsetFetch.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			return api.ErrorResponse(req, kerr.NotCoordinator.Code), nil, true
+		})
 
-	if code, out, stderr := call(t, nil, "groups", "export", "--bootstrap", addr); code != exit.OK || out != exported {
-		t.Errorf("exit code %d:\n%s%s", code, out, stderr)
-	}
+		if code, out, stderr := call(t, nil, "groups", "export", "--bootstrap", addr); code != exit.OK || out != exported {
+			t.Errorf("exit code %d:\n%s%s", code, out, stderr)
+		}
+	})
 }
 
 func TestListSelectsTheReadersOfTopics(t *testing.T) {
 	t.Parallel()
-	brokers := fakeKafka(t, kfake.SeedTopics(2, "a", "b", "c")).ListenAddrs()
-	_, s := run(t, t.TempDir(), brokers, "--upstream-offsets", "off")
-	for _, topic := range []string{"a", "b", "c"} {
-		commit(t, brokers[0], topic, 0, "reads-"+topic)
-		commit(t, s.Addr(), topic, 0, "reads-"+topic)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		brokers := cmdtest.FakeKafka(t, kfake.SeedTopics(2, "a", "b", "c")).ListenAddrs()
+		_, s := run(t, t.TempDir(), brokers, "--upstream-offsets", "off")
+		for _, topic := range []string{"a", "b", "c"} {
+			cmdtest.Commit(t, brokers[0], topic, 0, "reads-"+topic)
+			cmdtest.Commit(t, s.Addr(), topic, 0, "reads-"+topic)
+		}
 
-	g := &liveGroup{t: t}
-	for _, at := range []string{"--bootstrap " + brokers[0], "--bootstrap " + s.Addr(), "--admin " + s.Status().Admin} {
-		g.expect("list -o csv --topic a --topic c:1 "+at, exit.OK, "^group,.*\nreads-a,.*\nreads-c,.*\n$")
-		g.expect("list --topic t "+at, exit.OK, "No group has")
-		g.expect("list --topic missing "+at, exit.Failed, "does not exist")
-		g.expect("describe gone "+at, exit.Failed, "offset-sidecar groups history "+at+" gone")
-	}
+		g := &liveGroup{t: t}
+		for _, at := range []string{"--bootstrap " + brokers[0], "--bootstrap " + s.Addr(), "--admin " + s.Status().Admin} {
+			g.expect("list -o csv --topic a --topic c:1 "+at, exit.OK, "^group,.*\nreads-a,.*\nreads-c,.*\n$")
+			g.expect("list --topic t "+at, exit.OK, "No group has")
+			g.expect("list --topic missing "+at, exit.Failed, "does not exist")
+			g.expect("describe gone "+at, exit.Failed, "offset-sidecar groups history "+at+" gone")
+		}
+	})
 }

@@ -1,0 +1,116 @@
+package groups_test
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// expectRange runs 'groups range g', and checks its file as expectRangeFile does.
+func (g *liveGroup) expectRange(args string, wantCode int, want string, patterns ...string) {
+	g.t.Helper()
+	i := g.start("range g " + args)
+	g.expectExit(i, args, wantCode, patterns...)
+	expectRangeFile(g.t, cmdtest.File(g.t, "gap.json", i.Stdout.String()), want)
+}
+
+// commitEach commits the offsets in turn in t-0, and returns a time after the last.
+func (g *liveGroup) commitEach(addr string, offsets ...int64) string {
+	for _, offset := range offsets {
+		g.expect("seek g --topic t:0 --execute --bootstrap "+addr+" --to "+strconv.FormatInt(offset, 10), exit.OK)
+	}
+	return moment()
+}
+
+// produceAged writes a record to a partition of t for each age, in minutes.
+func produceAged(t *testing.T, addr string, partition int32, ages ...time.Duration) {
+	t.Helper()
+	client := cmdtest.Client(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for _, age := range ages {
+		record := &kgo.Record{Topic: "t", Partition: partition, Timestamp: time.Now().Add(-age * time.Minute)}
+		if err := client.ProduceSync(t.Context(), record).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestWrittenRangeHasLateRecordsAndUncommittedPartitions(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
+		produceAged(t, broker, 0, 90, 50, 40, 10, 10, 10, 10, 45, 5)
+		produceAged(t, broker, 1, 50)
+		produceAged(t, broker, 2, 90, 5)
+		g := &liveGroup{t: t}
+		g.commitEach(broker, 0)
+
+		args := "--written --from 60m --bootstrap " + broker
+		g.expectRange(args+" --to 30m", exit.OK, "t-0:1-8 t-1:0-1", "8 records in 2 partitions")
+		g.expectRange(args+" --topic t:2", exit.OK, "t-2:1-2")
+		g.expectRange(args+" --topic t:3", exit.OK, "", "no ranges")
+		g.expect("range g --topic tt "+args, exit.Failed, "topic tt does not exist")
+		g.expect("range nobody "+args, exit.Failed, "nobody")
+		g.expect("range g --to 2h "+args, exit.Usage, "must be before --to")
+		g.expect("range g --processed "+args, exit.Usage, "either --processed")
+	})
+}
+
+func TestProcessedRangeRoundsOutwardAndCoversRewinds(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		upstream, sidecar := startUnmirrored(t)
+		g := &liveGroup{t: t}
+		between := func(from, to string) string {
+			return "--processed --topic t:0 --bootstrap " + sidecar + " --from " + from + " --to " + to
+		}
+
+		beforeFirst := moment()
+		at3 := g.commitEach(sidecar, 2, 3)
+		at5 := g.commitEach(sidecar, 4, 5)
+		rewound := g.commitEach(sidecar, 5, 6, 7, 1, 2)
+		at10 := g.commitEach(sidecar, 3, 8, 10)
+		produceAged(t, upstream, 0, -10, -10)
+		g.commitEach(sidecar, 12)
+
+		g.expectRange(between(at3, at5), exit.OK, "t-0:3-6")
+		g.expectRange(between(at5, rewound), exit.OK, "t-0:1-8")
+		g.expectRange(between(beforeFirst, at3), exit.OK, "t-0:0-4", "starts with the oldest record")
+		g.expect("range g "+between("1h", beforeFirst), exit.Failed, "earliest time", "--written")
+
+		// The next commit has only records that were written after the window.
+		g.expectRange(between(rewound, at10), exit.OK, "t-0:2-10")
+
+		expired := kadm.Offsets{}
+		expired.AddOffset("t", 0, 5, -1)
+		if _, err := kadm.NewClient(cmdtest.Client(t, upstream)).DeleteRecords(t.Context(), expired); err != nil {
+			t.Fatal(err)
+		}
+		g.expectRange(between(at3, at5), exit.Partial, "t-0:5-6", "deleted offsets 3 to 4")
+	})
+}
+
+func TestProcessedRangeRefusesAGapInTheWindow(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startIdleGroup(t)
+		from := g.commitEach(g.sidecar, 7)
+		g.commitEach(g.sidecar, 8)
+		g.migrate("handover")
+		g.commitEach(g.upstream, 1, 9)
+		g.migrate("adopt")
+		g.commitEach(g.sidecar, 10)
+
+		out := g.expect("range g --processed --from "+from, exit.Failed, "t-0: no history covers the whole window")
+		if strings.Contains(out, `"ranges"`) {
+			t.Error("a file was printed")
+		}
+	})
+}

@@ -1,0 +1,99 @@
+package groups_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// expectRangeFile checks the ranges of group g in a file. want has one "TOPIC-PARTITION:START-STOP" for each.
+func expectRangeFile(t *testing.T, path, want string) {
+	t.Helper()
+	file, err := rangefile.Read(path)
+	var got []string
+	for _, r := range file.Ranges {
+		got = append(got, fmt.Sprintf("%s-%d:%d-%d", r.Topic, r.Partition, r.Start, r.Stop))
+		if r.TopicID.IsZero() {
+			t.Errorf("%v has no topic id", r)
+		}
+	}
+	if err != nil || file.Group != "g" || strings.Join(got, " ") != want {
+		t.Errorf("the file has %v for group %q (%v), want %s", got, file.Group, err, want)
+	}
+}
+
+func TestSeekSavesWhatItSkips(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
+		cmdtest.FillTopic(t, broker, "t")
+		g := &liveGroup{t: t}
+		path := filepath.Join(t.TempDir(), "gap.json")
+		seek := "seek g --bootstrap " + broker
+		save := seek + " --save " + path
+
+		g.expect(seek+" --topic t:0 --to 2 --execute", exit.OK)
+		g.expect(seek+" --topic t:0 --to 5", exit.OK, "Add --save FILE")
+		cmdtest.AssertLacks(t, g.expect(seek+" --topic t:0 --to 1", exit.OK), "--save")
+		g.expect(save+" --topic t:0 --to 5", exit.OK, "Would save the offsets of 3 records")
+		if _, err := os.Stat(path); err == nil {
+			t.Error("a dry run has written the file")
+		}
+
+		// The second time there is nothing to skip, and the file must not shrink.
+		for range 2 {
+			g.expect(save+" --topic t:0,1 --to 5 --execute", exit.OK, "backfill .*gap.json --upstream "+broker)
+			expectRangeFile(t, path, "t-0:2-5 t-1:0-5")
+		}
+
+		g.expect(seek+" --topic t:0 --to +1 --execute", exit.OK)
+		g.expect(save+" --all-topics --to latest --execute", exit.OK, "already has 8 more")
+		expectRangeFile(t, path, "t-0:2-5 t-0:6-10 t-1:0-10")
+
+		g.expect("seek other --topic t --to 5 --execute --bootstrap "+broker+" --save "+path, exit.Usage, "is for group g")
+		g.expect(seek+" --topic t --to 5 --execute --save "+path+".d/gap.json", exit.Usage, "no such file or directory")
+		g.expect(seek+" --topic t --to 5 --save=-", exit.Usage, "name of a file")
+	})
+}
+
+func TestSeekSavesBeforeItCommits(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.FakeKafka(t)
+		broker := kafka.ListenAddrs()[0]
+		cmdtest.Produce(t, broker, "t", 0, 10)
+		path := filepath.Join(t.TempDir(), "gap.json")
+		kafka.ControlKey(kmsg.OffsetCommit.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			expectRangeFile(t, path, "t-0:0-10")
+			return nil, nil, false
+		})
+		(&liveGroup{t: t}).expect("seek g --topic t:0 --to latest --execute --bootstrap "+broker+" --save "+path, exit.OK)
+	})
+}
+
+func TestLiveSeekSavesFromTheStoredOffset(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startCommittingGroup(t)
+		path := filepath.Join(t.TempDir(), "gap.json")
+
+		// The consumer reads up to 10 again, but that commit is deferred, because it could be stale.
+		g.expect("seek g --topic t:1 --to 4 --live --execute", exit.OK, "up to a minute")
+		g.expect("seek g --all-topics --to latest --execute --save "+path, exit.Partial, "add --live")
+		if _, err := os.Stat(path); err == nil {
+			t.Error("a refused seek has written the file")
+		}
+
+		g.expect("seek g --all-topics --to latest --live --execute --save "+path, exit.OK, "--upstream "+g.upstream)
+		expectRangeFile(t, path, "t-1:4-10")
+	})
+}
