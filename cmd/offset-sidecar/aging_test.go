@@ -1,0 +1,278 @@
+package main
+
+import (
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+)
+
+// Three pods with a consumer each live through rounds of events, in an order and at times that the seed chooses. Goroutine
+// scheduling still varies, so a failure may take a few runs to replay. The later rounds replace no sidecar, which would
+// hide what it has leaked.
+//
+// This test is not parallel, because it measures the goroutines and the heap of the process.
+func TestClusterAges(t *testing.T) {
+	rounds := tier.Size(1, 2, 14)
+	meanCalm := tier.Size(5*time.Second, 30*time.Second, 20*time.Minute) // between events
+	seed := testseed.One(t, tier.Size(1, 1, testseed.Random()))
+
+	memnet.Test(t, func(t *testing.T) {
+		a := startAging(t, seed)
+		var young usage
+		for round := range rounds {
+			events := harmlessEvents
+			if round < (rounds+2)/3 {
+				events = slices.Concat(events, replacingEvents)
+			}
+			for _, i := range a.random.Perm(len(events)) {
+				time.Sleep(a.upTo(2 * meanCalm))
+				a.play(events[i])
+			}
+
+			a.checkHistory()
+			now := a.measure()
+			t.Logf("after %v: %v", a.age(), now)
+			if round == 0 {
+				young = now
+			}
+			a.checkBounds(young, now)
+		}
+		a.checkFinalOffsets()
+	})
+}
+
+// event is something that happens to a cluster. It returns once its fault has ended.
+type event struct {
+	name   string
+	happen func(*aging)
+}
+
+// harmlessEvents leave every sidecar running.
+var harmlessEvents = []event{
+	{"the active sidecar loses its peers", (*aging).cutActiveFromPeers},
+	{"a pod loses the network", (*aging).isolatePod},
+	{"a consumer restarts", (*aging).restartConsumer},
+	{"a partition is paused", (*aging).pause},
+	{"a partition is rewound", (*aging).rewind},
+}
+
+var replacingEvents = []event{
+	{"rollout", (*aging).rollOut},
+	{"the active pod crashes and restarts", (*aging).crashActive},
+	{"two pods are lost with their disks", (*aging).loseMajority},
+}
+
+// aging is a cluster and its application.
+type aging struct {
+	*sidecartest.Cluster
+	t       *testing.T
+	random  *rand.Rand
+	app     *application
+	started time.Time
+	story   []string
+}
+
+func startAging(t *testing.T, seed uint64) *aging {
+	a := &aging{t: t, random: rand.New(rand.NewPCG(seed, 0)), started: time.Now()}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("events:\n%s", strings.Join(a.story, "\n"))
+		}
+	})
+
+	// The fake clock stands still during an fsync, which would only cost real time.
+	a.Cluster = program.StartCluster(t, 3, "--fsync", "never")
+	a.app = startApplication(t, a.Cluster)
+	a.app.awaitProgress()
+	return a
+}
+
+func (a *aging) age() time.Duration { return time.Since(a.started).Round(time.Second) }
+
+func (a *aging) upTo(limit time.Duration) time.Duration {
+	return time.Duration(a.random.Int64N(int64(limit))).Round(time.Millisecond)
+}
+
+func (a *aging) anyPod() *sidecartest.Pod { return a.Pods[a.random.IntN(len(a.Pods))] }
+
+// play runs an event, and waits until the cluster and the application have got over it.
+func (a *aging) play(e event) {
+	a.story = append(a.story, time.Now().Format(time.DateTime)+" "+e.name)
+	e.happen(a)
+	a.AwaitHealthy()
+	a.app.awaitProgress()
+	if a.t.Failed() {
+		a.t.FailNow()
+	}
+}
+
+func (a *aging) cutActiveFromPeers() {
+	old := a.Active()
+	for _, peer := range a.Pods {
+		if peer != old {
+			a.Network.SetLink(old.Host, peer.Host, memnet.Link{Cut: true})
+			a.Network.SetLink(peer.Host, old.Host, memnet.Link{Cut: true})
+		}
+	}
+	wait.For(a.t, "another sidecar is active", func() bool { return a.Active() != old })
+	time.Sleep(a.upTo(time.Minute))
+	a.Network.Heal()
+}
+
+func (a *aging) isolatePod() {
+	a.Network.Isolate(a.anyPod().Host)
+	time.Sleep(a.upTo(time.Minute))
+	a.Network.Heal()
+}
+
+func (a *aging) restartConsumer() {
+	pod := a.anyPod()
+	a.app.stopConsumer(pod)
+	time.Sleep(a.upTo(10 * time.Second))
+	a.app.startConsumer(pod)
+}
+
+func (a *aging) pause() {
+	partition := a.random.IntN(agingPartitions)
+	selection := fmt.Sprintf("%s:%d", agingTopic, partition)
+	a.anyPod().Output("groups", "pause", agingGroup, "--topic", selection, "--execute")
+	a.app.update(partition, func(p *partitionLog) { p.isPaused = true })
+
+	// The pause must outlast a rebalance.
+	a.restartConsumer()
+	time.Sleep(produceInterval + a.upTo(time.Minute))
+
+	a.app.update(partition, func(p *partitionLog) { p.isPaused = false })
+	a.anyPod().Output("groups", "resume", agingGroup, "--execute")
+}
+
+func (a *aging) rewind() {
+	partition := a.random.IntN(agingPartitions)
+	var target int64
+	a.app.update(partition, func(p *partitionLog) {
+		target = max(p.acknowledged-1-a.random.Int64N(maxRewind), 0)
+		p.rewindTo = &target
+		p.known[target] = true
+	})
+
+	a.anyPod().Output("groups", "seek", agingGroup, "--topic", fmt.Sprintf("%s:%d", agingTopic, partition),
+		"--to", fmt.Sprint(target), "--live", "--execute")
+	a.app.update(partition, func(p *partitionLog) {
+		if p.rewindTo != nil {
+			a.t.Fatalf("the seek of partition %d has finished, but no consumer has started at %d", partition, target)
+		}
+	})
+}
+
+// rollOut replaces each pod as a Deployment does: the new one first, and then the old one's application and sidecar.
+func (a *aging) rollOut() {
+	for _, old := range slices.Clone(a.Pods) {
+		a.app.startConsumer(a.AddPod())
+		a.AwaitHealthy()
+		time.Sleep(a.upTo(15 * time.Second))
+
+		old.Output("handover")
+		a.app.stopConsumer(old)
+		old.Stop()
+		old.Delete()
+	}
+}
+
+func (a *aging) crashActive() {
+	pod := a.Active()
+	a.kill(pod)
+	time.Sleep(a.upTo(time.Minute))
+	pod.Start()
+	a.app.startConsumer(pod)
+}
+
+func (a *aging) loseMajority() {
+	survivor := a.anyPod()
+	lost := slices.DeleteFunc(slices.Clone(a.Pods), func(p *sidecartest.Pod) bool { return p == survivor })
+	a.kill(lost...)
+	time.Sleep(a.upTo(time.Minute))
+	for _, pod := range lost {
+		pod.Delete()
+		a.app.startConsumer(a.AddPod())
+	}
+}
+
+// kill makes pods crash at the same instant.
+func (a *aging) kill(pods ...*sidecartest.Pod) {
+	for _, pod := range pods {
+		pod.Host.Down()
+	}
+	for _, pod := range pods {
+		pod.Kill()
+		a.app.stopConsumer(pod)
+	}
+}
+
+// usage is what must not grow with age.
+type usage struct {
+	goroutines int
+	heap       int64 // of the process
+	disk       int64 // of the largest data directory
+}
+
+func (u usage) String() string {
+	return fmt.Sprintf("%d goroutines, %d KiB of heap, %d KiB on disk", u.goroutines, u.heap>>10, u.disk>>10)
+}
+
+// The limits for three sidecars with one small group.
+const (
+	maxGoroutineGrowth = 30
+	maxHeapGrowth      = 24 << 20
+	maxDisk            = 64 << 20
+)
+
+func (a *aging) measure() usage {
+	// Connections and requests come and go, so the lowest of several counts is the steady one.
+	u := usage{goroutines: runtime.NumGoroutine()}
+	for range 10 {
+		time.Sleep(time.Second)
+		u.goroutines = min(u.goroutines, runtime.NumGoroutine())
+	}
+
+	var memory runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&memory)
+	u.heap = int64(memory.HeapAlloc)
+
+	for _, pod := range a.Pods {
+		u.disk = max(u.disk, allocatedBytes(pod.Dir))
+	}
+	return u
+}
+
+// allocatedBytes is like du. It skips files that the store deletes meanwhile.
+func allocatedBytes(dir string) (total int64) {
+	_ = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil {
+			total += info.Sys().(*syscall.Stat_t).Blocks * 512
+		}
+		return nil
+	})
+	return total
+}
+
+func (a *aging) checkBounds(young, now usage) {
+	limit := usage{young.goroutines + maxGoroutineGrowth, young.heap + maxHeapGrowth, maxDisk}
+	if now.goroutines > limit.goroutines || now.heap > limit.heap || now.disk > limit.disk {
+		a.t.Fatalf("after %v, the cluster has %v; want at most %v", a.age(), now, limit)
+	}
+}
