@@ -15,6 +15,7 @@ import (
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
@@ -145,7 +146,7 @@ type Proxy struct {
 	buffers      bufferBudget
 	admission    admission
 	clients      clientRegistry
-	leaveMu      sync.Mutex // held while members are removed (leave.go)
+	leaveMu      slowlock.Mutex // held while members are removed (leave.go)
 	txnTurns     txnTurns
 	gaps         gapDetector
 	recordTraces *recordTraces // nil unless RecordLinks is in effect

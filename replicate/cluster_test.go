@@ -285,7 +285,7 @@ func (f *fleet) add(dir string, change func(i int, c *Config)) *sidecar {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.NewTextHandler(&f.log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("sidecar", len(f.all))
 	}
-	// Use a unique cluster name, because another fleet, in any process, may reuse these ports.
+	// Use a unique cluster name, because another fleet, in any process, may reuse real ports.
 	name := fmt.Sprint(f.Name(), "-", os.Getpid())
 	c.Cluster = &ClusterConfig{Name: name, Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, Net: memnet.Net(f.T)}
 	for _, s := range f.all {

@@ -14,7 +14,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -115,10 +114,9 @@ func TestLostUpstreamIsReported(t *testing.T) {
 // open starts a sidecar in the cluster "c". Closing it does not notify its peers.
 func open(t *testing.T, upstreams []string, join string) *daemon.Sidecar {
 	t.Helper()
-	peers := loopback.Private()
 	config, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{"data-dir": t.TempDir(),
 		"join": join, "cluster": "c", "upstream": strings.Join(upstreams, ","),
-		"listen": "127.0.0.1:0", "http": "127.0.0.1:0", "admin": "off", "gossip": peers, "peer": peers})})
+		"listen": "127.0.0.1:0", "http": "127.0.0.1:0", "admin": "off", "gossip": "127.0.0.1:0", "peer": "127.0.0.1:0"})})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
@@ -38,7 +37,7 @@ func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
 // While a client is connected, the sidecar keeps serving it and shutdown waits.
 func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		i := start(t, nil, append(standaloneArgs(t), "--admin", loopback.Private())...)
+		i := start(t, nil, standaloneArgs(t)...)
 		s := i.Sidecar(t)
 		conn, err := memnet.Net(t).Connect(t.Context(), "tcp", s.Addr())
 		if err != nil {

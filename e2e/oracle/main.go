@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 )
 
 // kafkaVersion is the version that the sidecar is compared with, and that recorded/ comes from.
@@ -139,8 +140,8 @@ func writtenScripts(dir string, patterns ...string) ([]*script, error) {
 
 func randomScripts(generate func(seed uint64) (*script, error), firstSeed uint64) ([]*script, error) {
 	var all []*script
-	for i := range *countFlag {
-		s, err := generate(firstSeed + i)
+	for _, seed := range testseed.Range(firstSeed, int(*countFlag)) {
+		s, err := generate(seed)
 		if err != nil {
 			return nil, err
 		}

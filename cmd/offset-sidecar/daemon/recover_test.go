@@ -10,7 +10,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/recovery"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
-	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -26,7 +25,7 @@ func (d *disconnects) OnBrokerDisconnect(kgo.BrokerMetadata, net.Conn) { d.Add(1
 func TestRecoveryKeepsConnectionsAndAddresses(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
-		addr := loopback.Private() // a recovery reopens the peer ports
+		addr := "127.0.0.1:0"
 		p := startPod(t, startKafka(t), "a", cmdtest.ClosedAddr, "namespace=default", "gossip="+addr, "peer="+addr)
 		p.awaitLease(scopedGroup(p))
 		p.stopWatcher()

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -28,7 +27,7 @@ type testProcess struct {
 // serve runs a sidecar on free ports until it is stopped or the test ends. join lists gossip addresses of its peers.
 func serve(t *testing.T, dir string, upstreams []string, join ...string) *testProcess {
 	t.Helper()
-	addr := loopback.Private() // a restart reopens the ports
+	addr := "127.0.0.1:0"
 	config, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{
 		"upstream": strings.Join(upstreams, ","), "data-dir": dir, "cluster": "one", "group-initial-rebalance-delay": "0s",
 		"listen": addr, "http": addr, "admin": addr, "gossip": addr, "peer": addr,

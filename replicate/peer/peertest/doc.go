@@ -1,2 +1,2 @@
-// Package peertest has test doubles for code that uses the peer port: a network and an address directory.
+// Package peertest has an address directory, for tests that use the peer port without gossip.
 package peertest
