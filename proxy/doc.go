@@ -105,7 +105,7 @@
 //	listening            proxy, listener, brokerports, clienttls
 //	a connection         conn, requests, responses, inflight, slot, sleeper
 //	routing              route, dispatch, versions, protocols, unsupported, translate, findcoordinator, placement
-//	the data path        relayrequest, relayresponse, splice, buffers, socket_*, noacks, stray, suspend, filter
+//	the data path        relayrequest, relayresponse, splice, buffers, socket_*, noacks, stray, suspend, throttle, filter
 //	brokers              brokertable, brokerstore, brokerversions, upstreams, upstreamconn, dial
 //	failing brokers      brokerwait, retry, health, outage
 //	topics               topic, topiccache, topiclist, byname

@@ -51,7 +51,7 @@ func (a *aging) history(partition int) []group.Commit {
 func checkKept(history []group.Commit, commit commitLog) error {
 	var resolution time.Duration
 	switch age := time.Since(commit.sent); {
-	case age >= 23*time.Hour:
+	case age >= 24*time.Hour:
 		resolution = time.Hour
 	case age >= 10*time.Minute:
 		resolution = time.Minute

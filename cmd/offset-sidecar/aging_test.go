@@ -16,7 +16,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
-	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // Three pods with a consumer each live through rounds of events, in an order and at times that the seed chooses. Goroutine
@@ -25,16 +24,16 @@ import (
 //
 // This test is not parallel, because it measures the goroutines and the heap of the process.
 func TestClusterAges(t *testing.T) {
-	rounds := tier.Size(1, 2, 14)
+	lifetime := tier.Size(5*time.Minute, 15*time.Minute, 25*time.Hour)   // the last round ends after it
 	meanCalm := tier.Size(5*time.Second, 30*time.Second, 20*time.Minute) // between events
 	seed := testseed.One(t, tier.Size(1, 1, testseed.Random()))
 
 	memnet.Test(t, func(t *testing.T) {
 		a := startAging(t, seed)
 		var young usage
-		for round := range rounds {
+		for round := 0; a.age() < lifetime; round++ {
 			events := harmlessEvents
-			if round < (rounds+2)/3 {
+			if a.age() < lifetime/3 {
 				events = slices.Concat(events, replacingEvents)
 			}
 			for _, i := range a.random.Perm(len(events)) {
@@ -127,7 +126,10 @@ func (a *aging) cutActiveFromPeers() {
 			a.Network.SetLink(peer.Host, old.Host, memnet.Link{Cut: true})
 		}
 	}
-	wait.For(a.t, "another sidecar is active", func() bool { return a.Active() != old })
+	time.Sleep(10 * time.Second)
+	if a.Active() == old {
+		a.t.Errorf("%s is still active 10s after it lost its peers, want a failover", old.Name)
+	}
 	time.Sleep(a.upTo(time.Minute))
 	a.Network.Heal()
 }

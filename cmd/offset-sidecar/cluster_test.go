@@ -7,7 +7,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
-	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
@@ -32,7 +31,7 @@ func TestThreeSidecarsBootstrapCommitLoseTwoAndRecover(t *testing.T) {
 			lost.Delete()
 		}
 
-		wait.For(t, "the survivor is active", func() bool { return survivor.Sidecar.Status().Active })
+		cluster.AwaitHealthy()
 		if id := survivor.Sidecar.Status().ClusterID; id == lostCluster {
 			t.Errorf("the cluster id is still %s, want a new one after a recovery", id)
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
@@ -105,11 +106,26 @@ func (c *Cluster) Running() []*Pod {
 func (c *Cluster) Active() *Pod {
 	c.t.Helper()
 	var active []*Pod
-	wait.For(c.t, "exactly one active sidecar", func() bool {
+	c.poll(func() error {
 		active = slices.DeleteFunc(c.Running(), func(p *Pod) bool { return !p.Sidecar.Status().Active })
-		return len(active) == 1
+		if len(active) != 1 {
+			return fmt.Errorf("%d sidecars are active, want one", len(active))
+		}
+		return nil
 	})
 	return active[0]
+}
+
+// poll is wait.NoError with longer pauses. A sidecar asks its peers for its status, at the cost of a TLS handshake.
+func (c *Cluster) poll(condition func() error) {
+	c.t.Helper()
+	wait.NoError(c.t, func() error {
+		err := condition()
+		if err != nil {
+			time.Sleep(2 * time.Second)
+		}
+		return err
+	})
 }
 
 // AwaitHealthy waits until the running sidecars follow one active sidecar, and have as many voters as they can.
@@ -120,7 +136,7 @@ func (c *Cluster) AwaitHealthy() {
 		wantVoters = 1
 	}
 
-	wait.NoError(c.t, func() error {
+	c.poll(func() error {
 		active := c.Active().Sidecar.Status().NodeID
 		for _, p := range c.Running() {
 			summary := p.Sidecar.Members().Summary
