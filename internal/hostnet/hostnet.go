@@ -1,7 +1,8 @@
 // Package hostnet is the value from which the program takes its listening, dialing and lookups. Tests replace it with a
 // host of internal/memnet.
 //
-// Token endpoints, Kerberos servers, telemetry exporters and Unix sockets always use this machine's network.
+// Token endpoints, Kerberos servers, telemetry exporters, Unix sockets and the demo's clients always use this machine's
+// network.
 package hostnet
 
 import (
