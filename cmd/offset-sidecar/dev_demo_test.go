@@ -29,7 +29,6 @@ func runDemo(output *syncbuf.Buffer, signals chan os.Signal, args ...string) int
 }
 
 func TestDemoDoesNotWaitForItsOwnClients(t *testing.T) {
-	t.Parallel()
 	var output syncbuf.Buffer
 	signals, exited := make(chan os.Signal, 1), make(chan int)
 	go func() { exited <- runDemo(&output, signals) }()
