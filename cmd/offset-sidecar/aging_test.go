@@ -238,7 +238,10 @@ func (u usage) String() string {
 const (
 	maxGoroutineGrowth = 30
 	maxHeapGrowth      = 24 << 20
-	maxDisk            = 64 << 20
+
+	// maxDisk adds up, in MiB, the ballast, badger's files of a fixed size, the five tables that it collects before it
+	// compacts them, and the result. Usage rises and falls below that.
+	maxDisk = (32 + 16 + 5*8 + 8) << 20
 )
 
 func (a *aging) measure() usage {
