@@ -282,7 +282,10 @@ func TestPauseAndResume(t *testing.T) {
 		g.expect("pause g --topic t:1,2 --topic t:3 --execute", exit.OK, "Paused t-1, t-2, t-3 in group g")
 		cmdtest.FillTopic(t, g.upstream, "t")
 		g.awaitReads([4]int{20, 10, 10, 10})
-		g.expect("seek g --topic t:1 --to +1 --live --execute", exit.OK, "skip 1", "written; the partition is paused")
+		out = g.expect("seek g --topic t:1 --to +1 --live --execute", exit.OK, "skip 1", "written; the partition is paused")
+		if strings.Contains(out, "restart it") {
+			t.Errorf("want no advice to restart a consumer for not reading a paused partition:\n%s", out)
+		}
 		g.expect("resume g --topic t:0,1 --execute", exit.OK, "Not paused: t-0", "Resumed t-1 in group g")
 		g.awaitReads([4]int{20, 19, 10, 10})
 		g.expect("resume g --execute", exit.OK, "have their partitions again")

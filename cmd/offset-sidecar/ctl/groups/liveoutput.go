@@ -79,7 +79,7 @@ func (s *liveSeek) printResult() {
 	s.printTable("RESULT", (*partitionSeek).resultText)
 
 	// Only a commit shows that a consumer has followed. The client of a hung application can still rejoin and fetch.
-	var failed, followed, queued, unread int
+	var failed, followed, queued, paused, unread int
 	for _, p := range s.partitions {
 		switch {
 		case p.outcome == seekFailed:
@@ -88,6 +88,8 @@ func (s *liveSeek) printResult() {
 			followed++
 		case p.isQueued:
 			queued++
+		case s.isPaused(p):
+			paused++
 		default:
 			unread++
 		}
@@ -100,7 +102,7 @@ func (s *liveSeek) printResult() {
 		phrase.Fprintf(out, "The replay is queued in %s, because a consumer may finish one before it starts the next.\n",
 			phrase.Quantity(queued, "partition"))
 	}
-	if slices.ContainsFunc(s.partitions, s.isPaused) {
+	if paused > 0 {
 		phrase.Fprintf(out, "Paused partitions stay paused until 'offset-sidecar groups resume'.\n")
 	}
 	if unread > 0 {
