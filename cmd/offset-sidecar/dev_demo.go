@@ -55,15 +55,18 @@ func (l *launcher) serveDemo(c *subcommand.Invocation, config *settings.Config, 
 			return
 		}
 		fmt.Fprint(c.Stdout, tour)
+		if l.process.OnReady != nil {
+			l.process.OnReady(s)
+		}
 	})
 }
 
 // addressFlags returns the flags with which a 'groups' command finds a sidecar, or "" if it does so by default.
 func addressFlags(bootstrap, admin string) string {
-	switch admin {
-	case settings.DefaultOf("admin"):
+	switch {
+	case bootstrap == settings.DefaultOf("listen") && admin == settings.DefaultOf("admin"):
 		return ""
-	case "off":
+	case admin == "off":
 		return "--bootstrap " + phrase.ShellQuote(bootstrap)
 	}
 	return "--admin " + phrase.ShellQuote(admin)
