@@ -70,8 +70,9 @@ type Config struct {
 	ConsumerProtocol func() bool
 	Logger           *slog.Logger
 	Net              hostnet.Host
-	Listener         func(network, addr string) (net.Listener, error) // defaults to Net.Listen
-	Dial             auth.DialFunc                                    // defaults to Net.Dial
+	// Listener and Dial default to those of Net. Set them to add TLS.
+	Listener func(network, addr string) (net.Listener, error)
+	Dial     auth.DialFunc
 	// Authenticate logs in on a new broker connection. It returns when the SASL session expires, or the zero time for
 	// never. It is nil if the brokers require no login.
 	Authenticate func(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error)

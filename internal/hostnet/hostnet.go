@@ -33,8 +33,8 @@ func On(stack Stack) Host {
 	return Host{stack, &dns.Resolver{Lookup: stack.LookupHost, Connect: stack.DialContext}}
 }
 
-// WithKeepAlive returns a Host whose Listen and Connect make plain TCP connections with these keep-alive settings. A
-// replaced stack has no such settings.
+// WithKeepAlive returns a Host whose Listen and Connect make connections with these keep-alive settings. Its listeners
+// do not use Multipath TCP, whose sockets lack some TCP options. A replaced stack has no such settings.
 func (h Host) WithKeepAlive(keepAlive net.KeepAliveConfig) Host {
 	if h.stack != nil {
 		return h

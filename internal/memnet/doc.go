@@ -7,6 +7,6 @@
 // Writes are buffered, as on a socket. That matters in a bubble: its clock stops while a goroutine waits for a mutex,
 // and code may hold one during a write.
 //
-// Unlike TCP, a stream has no keep-alive and never gives up on a cut link. It has no file descriptor either, so tests
-// of splice and of socket options need real sockets.
+// Unlike TCP, a stream has no keep-alive and never gives up on a cut link. Closing it with unread data gives the peer
+// an EOF, not a reset. It has no file descriptor, so tests of splice and of socket options need real sockets.
 package memnet

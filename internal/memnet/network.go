@@ -73,6 +73,7 @@ func (n *Network) Isolate(h *Host) {
 			n.links[route{other, h}] = Link{Cut: true}
 		}
 	}
+	n.linksChanged()
 }
 
 // Heal removes the faults of all links.

@@ -157,7 +157,7 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 	return s, nil
 }
 
-// resolveBind returns the bind address as an IP, because memberlist would treat a host name as "all addresses".
+// resolveBind returns the bind address as an IP, which is also the one to advertise by default.
 func (g *Pool) resolveBind() (ip string, port int, err error) {
 	host, service, err := net.SplitHostPort(g.config.Bind)
 	if err != nil {
@@ -186,7 +186,7 @@ func (g *Pool) advertise(m *memberlist.Config, bind string) (err error) {
 	}
 	ip, _, err := g.transport.FinalAdvertiseAddr(m.AdvertiseAddr, m.AdvertisePort)
 	if err != nil {
-		return fmt.Errorf("find an address to advertise: %w; set --advertise", err)
+		return fmt.Errorf("--advertise %s: %w", g.config.Advertise, err)
 	}
 	if m.Keyring != nil || g.config.AllowPlaintext {
 		return nil

@@ -34,7 +34,7 @@ type transport struct {
 
 	streams chan net.Conn
 	packets chan *memberlist.Packet
-	ctx     context.Context // of dials
+	ctx     context.Context // ends on Shutdown
 	cancel  context.CancelFunc
 	readers sync.WaitGroup
 }

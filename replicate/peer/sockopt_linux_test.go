@@ -37,6 +37,11 @@ func TestPeerSocketOptionsAreSet(t *testing.T) {
 			if on, err := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE); err != nil || on == 0 {
 				t.Errorf("%s: no keep-alive, %v", side, err)
 			}
+			for option, want := range map[int]int{unix.TCP_KEEPIDLE: 10, unix.TCP_KEEPINTVL: 5, unix.TCP_KEEPCNT: 4} {
+				if got, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, option); err != nil || got != want {
+					t.Errorf("%s: keep-alive option %d is %d, want %d; %v", side, option, got, want, err)
+				}
+			}
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -37,7 +37,8 @@ func Kafka(t *testing.T, dir string, limit int64) *devkafka.Kafka {
 	return k
 }
 
-// Client returns a client for a broker or a sidecar. It is closed when the test ends.
+// Client returns a client for a broker or a sidecar. It is closed when the test ends. On the fake clock, it makes no
+// periodic commits unless options set their interval.
 func Client(t *testing.T, addr string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	defaults := []kgo.Opt{kgo.SeedBrokers(addr), kgo.Dialer(memnet.Net(t).Connect), kgo.AllowAutoTopicCreation()}

@@ -225,11 +225,12 @@ func (program Program) RunVoters(t *testing.T, kafka []string, more ...string) (
 			return !strings.HasPrefix(m.Summary, "3 voters") || !strings.Contains(m.Summary, "active is")
 		})
 	})
-	slices.SortStableFunc(all, func(a, b *daemon.Sidecar) int {
-		if a.Status().Active {
-			return -1
-		}
-		return 0
+
+	var active int
+	wait.For(t, "a sidecar that reports itself active", func() bool {
+		active = slices.IndexFunc(all, func(s *daemon.Sidecar) bool { return s.Status().Active })
+		return active >= 0
 	})
+	all[0], all[active] = all[active], all[0]
 	return all
 }
