@@ -55,13 +55,19 @@ type commitLog struct {
 	offset             int64
 }
 
-func startApplication(t *testing.T, cluster *sidecartest.Cluster) *application {
-	if err := cluster.Kafka.CreateTopic(agingTopic, agingPartitions, nil); err != nil {
+// startApplication starts an application that runs for about lifetime. It shares the heap that the test measures, so
+// it must not grow: it allocates its logs at once, and deletes the broker's old records.
+func startApplication(t *testing.T, cluster *sidecartest.Cluster, lifetime time.Duration) *application {
+	smallSegments := map[string]string{"segment.bytes": "16384"} // the broker frees only whole segments
+	if err := cluster.Kafka.CreateTopic(agingTopic, agingPartitions, smallSegments); err != nil {
 		t.Fatal(err)
 	}
+
 	a := &application{t: t, consumers: map[*sidecartest.Pod]func(){}}
+	maxCommits := 2 * int(lifetime/produceInterval)
 	for i := range a.partitions {
-		a.partitions[i].known = map[int64]bool{}
+		a.partitions[i].commits = make([]commitLog, 0, maxCommits)
+		a.partitions[i].known = make(map[int64]bool, maxCommits)
 	}
 
 	producer := cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -112,8 +118,6 @@ func (a *application) produce(ctx context.Context, cluster *sidecartest.Cluster,
 
 		for _, r := range records {
 			a.update(int(r.Partition), func(p *partitionLog) { p.produced = r.Offset + 1 })
-
-			// The broker's records are part of the heap that the test measures.
 			if expired := r.Offset - 5*maxRewind; expired > 0 {
 				if err := cluster.Kafka.DeleteRecords(agingTopic, r.Partition, expired); err != nil {
 					a.t.Errorf("deleting old records: %v", err)

@@ -29,7 +29,7 @@ func TestClusterAges(t *testing.T) {
 	seed := testseed.One(t, tier.Size(1, 1, testseed.Random()))
 
 	memnet.Test(t, func(t *testing.T) {
-		a := startAging(t, seed)
+		a := startAging(t, seed, lifetime)
 		var young usage
 		for round := 0; a.age() < lifetime; round++ {
 			events := harmlessEvents
@@ -84,7 +84,7 @@ type aging struct {
 	story   []string
 }
 
-func startAging(t *testing.T, seed uint64) *aging {
+func startAging(t *testing.T, seed uint64, lifetime time.Duration) *aging {
 	a := &aging{t: t, random: rand.New(rand.NewPCG(seed, 0)), started: time.Now()}
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -94,7 +94,7 @@ func startAging(t *testing.T, seed uint64) *aging {
 
 	// The fake clock stands still during an fsync, which would only cost real time.
 	a.Cluster = program.StartCluster(t, 3, "--fsync", "never")
-	a.app = startApplication(t, a.Cluster)
+	a.app = startApplication(t, a.Cluster, lifetime)
 	a.app.awaitProgress()
 	return a
 }
@@ -237,7 +237,7 @@ func (u usage) String() string {
 // The limits for three sidecars with one small group.
 const (
 	maxGoroutineGrowth = 30
-	maxHeapGrowth      = 24 << 20
+	maxHeapGrowth      = 16 << 20 // mostly the buffers of raft's pooled connections, which failovers open
 
 	// maxDisk adds up, in MiB, the ballast, badger's files of a fixed size, the five tables that it collects before it
 	// compacts them, and the result. Usage rises and falls below that.
