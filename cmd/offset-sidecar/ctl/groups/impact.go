@@ -31,8 +31,7 @@ func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
 		phrase.Fprintf(out, "This affects %d of %s: %s.\n", len(affected), members, names)
 	}
 
-	stopsEverything := len(affected) > 0 && !keepsAnyPartition(d, withheld)
-	if hasEager || !stopsEverything {
+	if hasEager || keepsAnyPartition(d, withheld) {
 		phrase.Fprintf(out, "%s\n", rebalanceEffect(d, hasEager))
 	}
 }

@@ -54,5 +54,12 @@ func TestPlanForAllPartitionsMentionsNoOthers(t *testing.T) {
 		if all.String() != "This affects 1 of 1 member: a.\n" || !strings.Contains(one.String(), "Other partitions") {
 			t.Errorf("%s: got %q for all partitions, and %q for one", groupType, &all, &one)
 		}
+
+		var resume strings.Builder
+		d.Members[0].Partitions = nil
+		printImpact(&resume, d, nil)
+		if resume.Len() > 0 {
+			t.Errorf("%s: got %q for resuming a group that has no partition assigned, want nothing", groupType, &resume)
+		}
 	}
 }
