@@ -76,7 +76,10 @@ func (m *Machine) joinAction(e *entry) *Action {
 // subscription returns the topics that the placeholder should subscribe to.
 func (m *Machine) subscription(e *entry) []string {
 	committed, subscribed := m.state.GroupTopics(e.id)
-	topics := slices.Concat(committed, subscribed)
+
+	// Kafka would refuse to describe a KIP-848 group in which the placeholder has a topic that ACLs hide.
+	visible := slices.DeleteFunc(committed, func(topic string) bool { return m.cfg.Topics.IsHidden(topic, [16]byte{}) })
+	topics := slices.Concat(visible, subscribed)
 	slices.Sort(topics)
 	topics = slices.Compact(topics)
 

@@ -135,7 +135,7 @@ func (s *script) activate(lapsed bool) {
 		RequireImport: s.requireImport,
 		RejectDirect:  s.rejectDirect,
 		IdleAfter:     2 * time.Hour, // so that a script can keep a group claimed without giving it members
-		Topics:        scriptTopics{},
+		Topics:        scriptTopics{s.upstream},
 		UpstreamID:    func() string { return "kafka" },
 		DiskFull:      func() bool { return false },
 		LogBusy:       func() bool { return false },
@@ -534,7 +534,9 @@ func showScriptResult(a *Action, r *Result) string {
 }
 
 // scriptTopics has the topics orders and payments, with two partitions each.
-type scriptTopics struct{}
+type scriptTopics struct {
+	upstream *scriptUpstream // without it, no topic is hidden
+}
 
 const scriptPartitions = 2
 
@@ -552,4 +554,6 @@ func (scriptTopics) TopicName(id [16]byte) (string, bool) {
 
 func (scriptTopics) Fresh(string, time.Duration) bool { return true }
 
-func (scriptTopics) IsHidden(string, [16]byte) bool { return false }
+func (t scriptTopics) IsHidden(name string, _ [16]byte) bool {
+	return t.upstream != nil && slices.Contains(t.upstream.hiddenTopics, name)
+}

@@ -49,6 +49,7 @@ var stories = map[string]string{
 	"aged-rollout":  `franz-go cooperative 3; start; settle; age 2; settle; roll; wait 10`,
 	"aged-pause":    `librdkafka eager 3; start; settle; age 2; settle; pause 0; roll; resume`,
 	"aged-kip848":   `java kip848 2; start; settle; age 20; settle; roll; settle; roll direct; settle; roll; wait 30`,
+	"aged-stray":    `librdkafka kip848 2; start; settle; age 2; settle; start direct 2; wait 15`,
 	"aged-rollback": `librdkafka cooperative 2; start; settle; age 2; settle; roll; roll direct 0; settle; roll direct 1`,
 }
 
