@@ -1,6 +1,7 @@
 package store
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"testing"
@@ -61,4 +62,45 @@ func BenchmarkStoreLogs(b *testing.B) {
 			}
 		})
 	}
+}
+
+// BenchmarkHistory measures what a commit costs after it has been applied: its flush, and the compaction that drops it.
+// 64 keys are written 30,000 times a second.
+func BenchmarkHistory(b *testing.B) {
+	const keys, entriesPerPass = 64, 2000
+	start := time.Now().UnixMilli()
+	counterOf := func(_, value []byte) (timestamp, position int64, afterGap, ok bool) {
+		n := int64(binary.BigEndian.Uint64(value))
+		return start + 2*n, n, false, true
+	}
+	s, err := Open(Options{Dir: b.TempDir(), Fsync: true, RecordTime: counterOf})
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer s.Close()
+	var names [keys][]byte
+	for k := range names {
+		names[k] = fmt.Appendf(nil, "key of a group and its topic %02d", k)
+	}
+
+	b.ReportAllocs()
+	index := uint64(0)
+	for b.Loop() {
+		for range entriesPerPass {
+			index++
+			value := make([]byte, 60)
+			binary.BigEndian.PutUint64(value, index)
+			records := make([]Record, keys)
+			for k := range records {
+				records[k] = Record{Partition: int32(k % 50), Key: names[k], Value: value}
+			}
+			if err := s.Append(index, 1, 1, index+1, time.Now(), records); err != nil {
+				b.Fatal(err)
+			}
+		}
+		if err := errors.Join(s.Flush(wholeTail), s.Compact()); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(index*keys), "ns/record")
 }

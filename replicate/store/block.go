@@ -109,7 +109,8 @@ func (b *block) encode() (key, value []byte) {
 	return key, appendChecksum(key, value)
 }
 
-// decodeBlock calls yield for each record until it returns false. The records alias value.
+// decodeBlock calls yield for each record until it returns false. The records alias value. yield must copy a record
+// that it keeps, because the next one overwrites it.
 func decodeBlock(key, value []byte, yield func(*Stored) bool) error {
 	if len(key) != 14 {
 		return errMalformed
@@ -125,8 +126,9 @@ func decodeBlock(key, value []byte, yield func(*Stored) bool) error {
 	partition, base := int32(binary.BigEndian.Uint32(key[2:])), logKeyOffset(key)
 	when := time.UnixMilli(int64(r.Uvarint()))
 	index := r.Uvarint()
+	var s Stored
 	for n := r.Uvarint(); n > 0; n-- {
-		s := Stored{Record: Record{Partition: partition}, Time: when}
+		s = Stored{Record: Record{Partition: partition}, Time: when}
 		s.Offset = base + int64(r.Uvarint())
 		s.Index = index + r.Uvarint()
 		s.Position = int(r.Uvarint())

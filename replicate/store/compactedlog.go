@@ -145,8 +145,11 @@ func (s *Store) flush(index uint64) error {
 			return err
 		}
 
-		w := &flushWriter{state: s.flushed.clone(), indexByKey: map[string]int{}}
-		chunk := w.gather(tail)
+		chunk, records := firstChunk(tail)
+		w := &flushWriter{state: s.flushed.clone(), records: make([]Stored, 0, records), indexByKey: map[string]int{}}
+		for i := range chunk {
+			w.add(&chunk[i])
+		}
 		written, err := w.write(s)
 		if err != nil {
 			return fmt.Errorf("flush entries %d to %d: %w", chunk[0].index, chunk[len(chunk)-1].index, err)
@@ -180,42 +183,43 @@ func (s *Store) tailUpTo(index uint64) []tailEntry {
 	return s.tail[:n:n]
 }
 
+// firstChunk returns as many whole entries as fit in one transaction, but at least one, and the number of their records.
+func firstChunk(tail []tailEntry) (chunk []tailEntry, records int) {
+	bytes := 0
+	for n := range tail {
+		e := &tail[n]
+		fits := bytes+e.bytes <= flushTxnBytes && records+len(e.records) <= MaxEntryRecords
+		if n > 0 && !fits {
+			return tail[:n], records
+		}
+		bytes += e.bytes
+		records += len(e.records)
+	}
+	return tail, records
+}
+
 // flushWriter builds one flush transaction. It writes superseded records too: what the history keeps must depend only
 // on the records and their times, and not on how fast this replica applies them.
 type flushWriter struct {
-	state      State // after the gathered entries
+	state      State // after the added entries
 	records    []Stored
 	indexByKey map[string]int // key in the latest range -> index of its newest record
-	bytes      int            // estimated size of records
 	keyBuf     []byte
 }
 
-// gather adds as many whole entries as fit in one transaction, but at least one, and returns them.
-func (w *flushWriter) gather(tail []tailEntry) (chunk []tailEntry) {
-	for n := range tail {
-		e := &tail[n]
-		fits := w.bytes+e.bytes <= flushTxnBytes && len(w.records)+len(e.records) <= MaxEntryRecords
-		if n > 0 && !fits {
-			return tail[:n]
-		}
-
-		for p := range e.records {
-			w.add(e.recordAt(p))
-			w.state.takeOffset(e.records[p].Partition)
-		}
-		w.state.advance(e)
+// add adds the records of e, and advances the state past it.
+func (w *flushWriter) add(e *tailEntry) {
+	for p := range e.records {
+		r := e.recordAt(p)
+		w.keyBuf = appendLatestKey(w.keyBuf[:0], r.Partition, r.Key)
+		w.indexByKey[string(w.keyBuf)] = len(w.records)
+		w.records = append(w.records, r)
+		w.state.takeOffset(r.Partition)
 	}
-	return tail
+	w.state.advance(e)
 }
 
-func (w *flushWriter) add(r Stored) {
-	w.bytes += recordBytes(&r.Record)
-	w.keyBuf = appendLatestKey(w.keyBuf[:0], r.Partition, r.Key)
-	w.indexByKey[string(w.keyBuf)] = len(w.records)
-	w.records = append(w.records, r)
-}
-
-// write commits the gathered records and the new state, and returns the bytes added to the compacted log.
+// write commits the added records and the new state, and returns the bytes added to the compacted log.
 func (w *flushWriter) write(s *Store) (written int64, err error) {
 	pairs := w.blocks()
 	err = s.update(func(txn *badger.Txn) error {
@@ -236,7 +240,7 @@ func (w *flushWriter) write(s *Store) (written int64, err error) {
 	return written, err
 }
 
-// blocks returns the gathered records as encoded blocks, ordered by partition and offset.
+// blocks returns the added records as encoded blocks, ordered by partition and offset.
 func (w *flushWriter) blocks() (pairs [][2][]byte) {
 	order := make([]*Stored, 0, len(w.records))
 	for i := range w.records {
@@ -376,8 +380,8 @@ func readAt(txn *badger.Txn, partition int32, offset int64) (found Stored, err e
 	return found, err
 }
 
-// scanLog calls yield with a copy of each flushed record of a partition, starting at offset from, until yield returns
-// false.
+// scanLog calls yield with each flushed record of a partition, starting at offset from, until yield returns false.
+// yield may keep a copy of the record, but not the pointer.
 func scanLog(txn *badger.Txn, partition int32, from int64, yield func(*Stored) bool) error {
 	opt := badger.DefaultIteratorOptions
 	opt.Reverse = true
