@@ -65,15 +65,15 @@ func BenchmarkStoreLogs(b *testing.B) {
 }
 
 // BenchmarkHistory measures what a commit costs after it has been applied: its flush, and the compaction that drops it.
-// 64 keys are written 30,000 times a second.
+// By their timestamps, each of 64 keys is written every 2 ms.
 func BenchmarkHistory(b *testing.B) {
 	const keys, entriesPerPass = 64, 2000
 	start := time.Now().UnixMilli()
-	counterOf := func(_, value []byte) (timestamp, position int64, afterGap, ok bool) {
+	recordTime := func(_, value []byte) (timestamp, position int64, afterGap, ok bool) {
 		n := int64(binary.BigEndian.Uint64(value))
 		return start + 2*n, n, false, true
 	}
-	s, err := Open(Options{Dir: b.TempDir(), Fsync: true, RecordTime: counterOf})
+	s, err := Open(Options{Dir: b.TempDir(), Fsync: true, RecordTime: recordTime})
 	if err != nil {
 		b.Fatal(err)
 	}

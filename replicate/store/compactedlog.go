@@ -13,6 +13,9 @@ import (
 
 const wholeTail = math.MaxUint64
 
+// entryOverheadBytes estimates the size of a tail entry without its records. A flush writes only the records.
+const entryOverheadBytes = 64
+
 // ErrClosing is returned once the store is shutting down. Entries that were not applied are replayed at the next start.
 var ErrClosing = errors.New("the store is closing")
 
@@ -59,7 +62,7 @@ func (s *Store) Configuration(index, term uint64, encoded []byte) error {
 }
 
 func (s *Store) appendTail(e tailEntry) error {
-	e.bytes = 64
+	e.bytes = entryOverheadBytes
 	for i := range e.records {
 		e.bytes += recordBytes(&e.records[i])
 	}
@@ -192,7 +195,7 @@ func firstChunk(tail []tailEntry) (chunk []tailEntry, records int) {
 		if n > 0 && !fits {
 			return tail[:n], records
 		}
-		bytes += e.bytes
+		bytes += e.bytes - entryOverheadBytes
 		records += len(e.records)
 	}
 	return tail, records
