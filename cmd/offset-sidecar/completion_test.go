@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 func TestCompletionNamesTheShells(t *testing.T) {

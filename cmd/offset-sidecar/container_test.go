@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"go.yaml.in/yaml/v3"
 )
 

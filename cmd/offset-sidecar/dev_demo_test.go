@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 )
 
 // demoArgs runs 'dev --demo' on a free port. Package e2e/demo follows its tour.

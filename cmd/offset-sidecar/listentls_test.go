@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/tlstest"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // selfSigned returns a certificate for name and its key, in PEM. It is valid for two hours from now plus offset.

@@ -4,8 +4,8 @@ import (
 	"io"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/daemon"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // The command must fail before it acts: resetting a group to a time in the wrong zone is worse than not resetting it.

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 const module = "github.com/offset-sidecar/offset-sidecar"
 
 // stateMachines get the time, ids and topics as input, so that scripts and simulations can replay them.
-const stateMachines = "./coordinator/group ./coordinator/ownership ./proxy/acl ./cmd/offset-sidecar/backfill/part"
+const stateMachines = "./coordinator/group ./coordinator/ownership ./proxy/acl ./backfill/part"
 
 // prohibitions lists direct imports that would break the architecture. The patterns are those of the go command.
 // except exempts some of the packages, and allowed some of the imports.
@@ -94,7 +94,7 @@ var prohibitions = []struct{ rule, packages, except, imports, allowed string }{
 		rule:     "commands reach a sidecar as any client does",
 		packages: "./cmd/offset-sidecar/...",
 		except:   "./cmd/offset-sidecar ./cmd/offset-sidecar/sidecartest",
-		imports:  "./cmd/offset-sidecar/daemon",
+		imports:  "./sidecar/daemon",
 	},
 }
 

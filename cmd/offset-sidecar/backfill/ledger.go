@@ -9,8 +9,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // ledgerNote starts the note of a ledger. Taking any other range file for one would skip its records.

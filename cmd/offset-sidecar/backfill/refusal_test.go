@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/internal/devkafka"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/jcmturner/gokrb5/v8/iana/etypeID"
 	"github.com/jcmturner/gokrb5/v8/keytab"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 )
 
 func TestBrokerAddressesAreFoundInVariablesAndFlags(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 )
 
 const gapFile = `{"version": 1, "group": "billing", "ranges": [

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 )
 
 // cluster is what a mention refers to.

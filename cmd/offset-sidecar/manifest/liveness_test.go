@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 )
 
 const wantProbe = "map[failureThreshold:7 httpGet:map[path:/livez?consumers port:19090] " +

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/urfave/cli/v2"
 	"go.yaml.in/yaml/v3"
 )

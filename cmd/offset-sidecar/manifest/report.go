@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // report collects what the user reads on stderr.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 )
 
 const providers = `config.providers=env,dir

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"go.yaml.in/yaml/v3"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 )
 
 // generate returns the output of 'manifest --full', and checks that a second run leaves it unchanged.

@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/urfave/cli/v2"
 )
 

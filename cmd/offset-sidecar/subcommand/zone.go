@@ -9,7 +9,7 @@ import (
 	"time"
 	_ "time/tzdata" // the container image has no zone files
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // zoneOptional lists the subcommands that tolerate an invalid TZ: the sidecar itself, and its health checks and hooks.

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 )
 
 // application is the user's command. Unlike the child of 'run', it always has its own process group, and signals go to

@@ -12,15 +12,16 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/part"
+	"github.com/offset-sidecar/offset-sidecar/backfill/filter"
+	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -51,7 +52,7 @@ type Opener func(config *settings.Config, log io.Writer) (Sidecar, error)
 type attempt struct {
 	*task
 	dir         string
-	filter      *filter
+	filter      *filter.Filter
 	sidecar     Sidecar
 	application *application // nil unless a child is running
 	status      Status       // the last one written
@@ -66,7 +67,7 @@ func run(c *subcommand.Invocation, open Opener) error {
 	if err := t.config.Validate(true); err != nil {
 		return exit.UsageError(err)
 	}
-	a := &attempt{task: t, filter: &filter{prepared: make(chan struct{})}}
+	a := &attempt{task: t, filter: &filter.Filter{Prepared: make(chan struct{})}}
 	if a.dir, err = stateDir(c); err != nil {
 		return err
 	}
@@ -102,12 +103,12 @@ func (a *attempt) startMachine(ctx context.Context, log io.Writer) {
 		failure = cmp.Or(previous.Failure, restarted)
 	}
 	if failure != nil {
-		a.filter.machine = part.New(a.group, a.ranges, a.options.Options, nil)
-		a.filter.fail(failure)
+		a.filter.Machine = part.New(a.group, a.ranges, a.options.Options, nil)
+		a.filter.Fail(failure)
 		return
 	}
 
-	a.filter.machine = part.New(a.group, a.ranges, a.options.Options, batch.NewDecoder(k.Raw))
+	a.filter.Machine = part.New(a.group, a.ranges, a.options.Options, batch.NewDecoder(k.Raw))
 	go a.watchTopics(ctx, k)
 }
 
@@ -122,13 +123,13 @@ func (a *attempt) watchTopics(ctx context.Context, k *remote.Kafka) {
 		}
 		began := time.Now()
 		_, err := preflight.Identify(ctx, k, a.ranges)
-		a.filter.with(func(m *part.Machine) { m.TopicsChecked(began, err) })
+		a.filter.With(func(m *part.Machine) { m.TopicsChecked(began, err) })
 	}
 }
 
 // openSidecar starts an empty sidecar. It serves clients only once a restart would find a status.
 func (a *attempt) openSidecar(ctx context.Context, open Opener, log io.Writer) (err error) {
-	defer close(a.filter.prepared)
+	defer close(a.filter.Prepared)
 
 	a.config.Proxy.Filter = a.filter
 	a.config.DataDir = filepath.Join(a.dir, dataDir)
@@ -139,8 +140,8 @@ func (a *attempt) openSidecar(ctx context.Context, open Opener, log io.Writer) (
 		return err
 	}
 
-	a.filter.groups = a.sidecar.Coordinator()
-	a.filter.failOn("storing the group in "+a.dir+" (is the disk full?)", a.prepareGroup(ctx))
+	a.filter.Groups = a.sidecar.Coordinator()
+	a.filter.FailOn("storing the group in "+a.dir+" (is the disk full?)", a.prepareGroup(ctx))
 	a.report()
 	return nil
 }
@@ -149,7 +150,7 @@ func (a *attempt) openSidecar(ctx context.Context, open Opener, log io.Writer) (
 func (a *attempt) prepareGroup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, MaxSilence)
 	defer cancel()
-	groups := a.filter.groups
+	groups := a.filter.Groups
 	for status := groups.Status(); !status.Active; status = groups.Status() {
 		select {
 		case <-status.Changed:
@@ -159,7 +160,7 @@ func (a *attempt) prepareGroup(ctx context.Context) error {
 	}
 
 	starts := map[group.Partition]int64{}
-	pauses := group.Pauses{pauseAll}
+	pauses := group.Pauses{filter.PauseAll}
 	for _, r := range a.ranges {
 		starts[group.Partition{Topic: r.Topic, Index: r.Partition}] = r.Start
 		pauses = append(pauses, group.Pause{Topic: r.Topic, Partition: r.Partition, Resumed: true})
@@ -175,7 +176,7 @@ func (a *attempt) runWithChild(ctx context.Context, c *subcommand.Invocation) er
 	if !a.status.Phase.IsFinal() {
 		var err error
 		a.application, err = startApplication(c, a.command, a.sidecar)
-		a.filter.failOn("starting the application", err)
+		a.filter.FailOn("starting the application", err)
 		a.report()
 	}
 	a.follow(ctx)
@@ -199,17 +200,17 @@ func (a *attempt) follow(ctx context.Context) {
 	for !a.status.Phase.IsFinal() {
 		select {
 		case <-ctx.Done():
-			a.filter.fail(stopped)
+			a.filter.Fail(stopped)
 		case <-a.application.done():
-			a.filter.with(func(m *part.Machine) { m.Exited(a.application.ProcessState.String()) })
+			a.filter.With(func(m *part.Machine) { m.Exited(a.application.ProcessState.String()) })
 		case <-time.After(observeInterval):
 			a.observe()
 		}
 
-		phase := a.filter.progress().Phase
+		phase := a.filter.Progress().Phase
 		hasChanged := phase != a.status.Phase
 		if hasChanged && phase == part.Revoking {
-			a.filter.pause(a.group)
+			a.filter.Pause(a.group)
 		}
 		if hasChanged || time.Since(a.status.Written) >= statusInterval {
 			a.report()
@@ -224,9 +225,9 @@ func (a *attempt) follow(ctx context.Context) {
 func (a *attempt) observe() {
 	_, err := os.Stat(filepath.Join(a.dir, startedFile))
 	hasStarted := err == nil || a.application != nil
-	described := a.filter.groups.Describe(a.group)
+	described := a.filter.Groups.Describe(a.group)
 
-	a.filter.with(func(m *part.Machine) {
+	a.filter.With(func(m *part.Machine) {
 		if hasStarted {
 			m.Started(time.Now())
 		}
@@ -236,7 +237,7 @@ func (a *attempt) observe() {
 
 // report publishes the part's progress in the log, the metrics and the state directory.
 func (a *attempt) report() {
-	status := Status{Progress: a.filter.progress(), Written: time.Now(), HTTP: a.sidecar.HTTPAddr()}
+	status := Status{Progress: a.filter.Progress(), Written: time.Now(), HTTP: a.sidecar.HTTPAddr()}
 	if a.application != nil {
 		status.ProcessGroup = a.application.Process.Pid
 	}
@@ -252,6 +253,6 @@ func (a *attempt) report() {
 
 	if err := writeStatus(a.dir, status); err != nil {
 		a.sidecar.Logger().Error("cannot write the worker's status", "err", err)
-		a.filter.failOn("writing the status", err)
+		a.filter.FailOn("writing the status", err)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // maxFailureTime is the total time that failing groups may take before the remaining groups are skipped. One group can

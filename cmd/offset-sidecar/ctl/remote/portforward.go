@@ -10,10 +10,10 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/identify"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 

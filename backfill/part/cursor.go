@@ -1,0 +1,116 @@
+package part
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// none stands for an offset that does not exist.
+const none = -1
+
+// hole is a run of offsets without a record for the application. to is the first offset after it.
+type hole struct{ from, to int64 }
+
+// cursor is the progress in one range.
+type cursor struct {
+	rangefile.Range
+
+	// limit is where deliveries end: at Stop, or one before while the last offset is held back (holdBackEnd).
+	limit         int64
+	isEndReleased bool
+	// next is the offset after the last batch that was delivered. Everything from Start up to it has been delivered.
+	next int64
+	// isDelivered is set once there are no more records before limit. After compaction, next can be lower.
+	isDelivered bool
+	// lastRecord is the offset of the last delivered record of the range that a consumer receives, or none.
+	lastRecord int64
+	// hasRecordAfter is set once such a record beyond the range has been delivered.
+	hasRecordAfter bool
+	// hole follows the last record in the latest response.
+	hole hole
+
+	lastFetch   int64 // the offset in the latest Fetch
+	lastCommit  int64 // the offset in the latest OffsetCommit, which may have been rejected; or none
+	committed   int64 // the application's committed offset, or none
+	committedAt time.Time
+
+	// From the broker's latest response.
+	end, lastStable int64
+	fetchError      error
+}
+
+func newCursor(r rangefile.Range) *cursor {
+	return &cursor{
+		Range:      r,
+		limit:      r.Stop,
+		next:       r.Start,
+		lastRecord: none,
+		lastFetch:  r.Start,
+		lastCommit: none,
+		committed:  none,
+		end:        r.Stop,
+		lastStable: r.Stop,
+	}
+}
+
+func (c *cursor) name() string { return phrase.Partition(c.Topic, c.Partition) }
+
+// skipHoles moves a fetch past delivered batches that have no more records for it. kafka-go asks again for a batch whose
+// end compaction has removed, and might get only that batch forever.
+func (c *cursor) skipHoles(offset int64) int64 {
+	if offset >= c.hole.from {
+		return max(offset, c.hole.to)
+	}
+	return offset
+}
+
+// holdBackEnd keeps the last offset from the application if the log ends there too. Clients fetch far ahead, so a seek to
+// the end of the log would otherwise look just like having read everything.
+func (c *cursor) holdBackEnd() {
+	if c.end <= c.Stop && !c.isDelivered && !c.isEndReleased {
+		c.limit = c.Stop - 1
+	}
+}
+
+// releaseEnd ends holdBackEnd once the application has committed its way there, or has stopped committing.
+func (c *cursor) releaseEnd(idleFor time.Duration) {
+	hasArrived := c.committed >= c.lastRecord || idleFor >= commitWait
+	if c.limit < c.Stop && c.isDelivered && hasArrived {
+		c.limit = c.Stop
+		c.isEndReleased = true
+		c.isDelivered = c.next >= c.Stop
+	}
+}
+
+// isOneShort reports whether the committed offset is that of the range's last record. Either the application has not
+// processed that record, or it commits the offsets of records instead of the next ones.
+func (c *cursor) isOneShort() bool { return c.isDelivered && c.committed == c.lastRecord }
+
+// isFinished reports whether a range is delivered, and its last record committed.
+func (m *Machine) isFinished(c *cursor) bool {
+	if !c.isDelivered || c.limit < c.Stop {
+		return false
+	}
+	if m.options.AcceptLastOffset && c.isOneShort() {
+		return true
+	}
+	return c.lastRecord == none || c.committed > c.lastRecord
+}
+
+func (m *Machine) firstUnfinished() *cursor {
+	for _, c := range m.cursors {
+		if !m.isFinished(c) {
+			return c
+		}
+	}
+	return nil
+}
+
+// cursorOf returns the cursor of a partition, or nil if it is not in the part. A request has a topic's name or its id.
+func (m *Machine) cursorOf(topic string, id rangefile.TopicID, partition int32) *cursor {
+	return m.byPartition[group.Partition{Topic: cmp.Or(topic, m.topicNames[id]), Index: partition}]
+}

@@ -1,0 +1,227 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
+	"golang.org/x/sys/unix"
+)
+
+// Command is the child process of 'run -- COMMAND'. It starts when the sidecar is ready and receives the sidecar's
+// signals. The sidecar stops when it exits. A nil *Command is valid and means that there is no child.
+type Command struct {
+	*exec.Cmd
+	foreground bool          // it shares our foreground process group, so terminal signals reach both
+	exited     chan struct{} // closed when it exits; nil before it starts
+	exitCode   int           // valid once exited is closed
+}
+
+// Exit codes, following shell conventions.
+const (
+	exitNotExecutable = 126
+	exitNotFound      = 127
+	exitSignalBase    = 128 // plus the signal number
+)
+
+// NewCommand checks that the executable argv[0] exists and returns a Command that has not been started.
+func NewCommand(argv []string, stdout, stderr io.Writer) (*Command, error) {
+	if _, err := exec.LookPath(argv[0]); err != nil {
+		return nil, startError(argv[0], err)
+	}
+
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = stdout
+	cmd.Stderr = stderr
+	cmd.WaitDelay = time.Second // grandchildren may keep the output pipes open
+	return &Command{Cmd: cmd}, nil
+}
+
+func startError(name string, err error) error {
+	if reason := syscall.Errno(0); errors.As(err, &reason) {
+		err = reason // drop the repeated name
+	} else if reason := (*exec.Error)(nil); errors.As(err, &reason) {
+		err = reason.Err
+	}
+	code := exitNotExecutable
+	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
+		code = exitNotFound
+	}
+	return exit.WithCode(code, fmt.Errorf("cannot start command %q: %w", name, err))
+}
+
+// start starts the child with the sidecar's addresses in its environment.
+func (c *Command) start(s *Sidecar) error {
+	if c == nil || c.exited != nil {
+		return nil // no child, or it is still running after a sidecar restart
+	}
+	c.Env = append(os.Environ(),
+		"OFFSET_SIDECAR_LISTEN="+s.Addr(),
+		"OFFSET_SIDECAR_HTTP="+addrOf(s.healthListener),
+		"OFFSET_SIDECAR_ADMIN="+addrOf(s.adminListener))
+	for _, name := range settings.BootstrapEnvVars {
+		c.Env = append(c.Env, name+"="+settings.DialAddr(s.Addr()))
+	}
+	// The terminal sends signals such as Ctrl-C to the whole foreground group. In the background, the child gets its
+	// own process group so that it receives each signal only once, from us.
+	c.foreground = inForeground()
+	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: !c.foreground}
+	signals := make(chan os.Signal, 8)
+	forwarded := []os.Signal{syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH}
+	for _, sig := range forwarded {
+		if !signal.Ignored(sig) { // let the child inherit the effect of nohup
+			signal.Notify(signals, sig)
+		}
+	}
+	if err := c.Start(); err != nil {
+		return startError(c.Args[0], err)
+	}
+	c.exited = make(chan struct{})
+	go c.wait()
+	go c.forwardSignals(signals)
+	return nil
+}
+
+// inForeground reports whether this process is in the terminal's foreground process group.
+func inForeground() bool {
+	tty, err := os.Open("/dev/tty")
+	if err != nil {
+		return false
+	}
+	defer func() { _ = tty.Close() }()
+	group, err := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCGPGRP)
+	return err == nil && group == unix.Getpgrp()
+}
+
+// wait records the child's exit code. As PID 1 of a container it also reaps orphaned processes, which would otherwise
+// remain zombies.
+func (c *Command) wait() {
+	waitPID := c.Process.Pid
+	if os.Getpid() == 1 {
+		waitPID = -1
+	}
+
+	for {
+		var status syscall.WaitStatus
+		pid, err := syscall.Wait4(waitPID, &status, 0, nil)
+		waitFailed := err != nil && !errors.Is(err, syscall.EINTR)
+		if pid == c.Process.Pid || waitFailed {
+			c.exitCode = status.ExitStatus()
+			if status.Signaled() {
+				c.exitCode = exitSignalBase + int(status.Signal())
+			}
+			break
+		}
+	}
+
+	_ = c.Wait() // flush the output; Wait4 has already collected the status
+	close(c.exited)
+}
+
+// forwardSignals passes on the signals that the sidecar does not handle.
+func (c *Command) forwardSignals(signals <-chan os.Signal) {
+	for {
+		select {
+		case sig := <-signals:
+			// The terminal sends its signals to a child in the foreground too.
+			fromTerminal := c.foreground && (sig == syscall.SIGQUIT || sig == syscall.SIGWINCH)
+			if !fromTerminal {
+				c.sendSignal(sig)
+			}
+		case <-c.exited:
+			return
+		}
+	}
+}
+
+// sendSignal sends sig to the child if it has been started.
+func (c *Command) sendSignal(sig os.Signal) {
+	if c != nil && c.exited != nil && sig != nil {
+		_ = c.Process.Signal(sig) // fails if it has just exited
+	}
+}
+
+// handlesSignal reports whether the sidecar should leave sig to the child, which may interpret Ctrl-C in its own way.
+func (c *Command) handlesSignal(sig os.Signal) bool {
+	return c != nil && c.exited != nil && c.foreground && sig == syscall.SIGINT
+}
+
+// done returns a channel that is closed when the child exits, or nil if no child has been started.
+func (c *Command) done() <-chan struct{} {
+	if c == nil {
+		return nil
+	}
+	return c.exited
+}
+
+// waitOrKill waits for the child, if any, to exit. If ctx is done first, it kills the child and returns true.
+func (c *Command) waitOrKill(ctx context.Context) (killed bool) {
+	if !c.finished() {
+		select {
+		case <-c.exited:
+		case <-ctx.Done():
+		}
+	}
+	if c.finished() {
+		return false
+	}
+	c.kill()
+	<-c.exited
+	return true
+}
+
+// stop sends SIGTERM to the child and kills it if it has not exited in time.
+func (c *Command) stop(within time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), within)
+	defer cancel()
+	c.sendSignal(syscall.SIGTERM)
+	c.waitOrKill(ctx)
+}
+
+// kill sends SIGKILL to the child, and to its process group if it has its own.
+func (c *Command) kill() {
+	if c.finished() {
+		return
+	}
+	if c.foreground {
+		_ = c.Process.Kill()
+	} else {
+		_ = syscall.Kill(-c.Process.Pid, syscall.SIGKILL)
+	}
+}
+
+// finished reports whether no child is running.
+func (c *Command) finished() bool {
+	select {
+	case <-c.done():
+		return true
+	default:
+		return c.done() == nil
+	}
+}
+
+// exitError returns the error that determines the process's exit code. sig is the signal that stopped the sidecar, if
+// any, and err is the result of closing it.
+func (c *Command) exitError(sig os.Signal, err error) error {
+	if c == nil {
+		return err
+	}
+	status := c.exitCode
+	if number, ok := sig.(syscall.Signal); ok && c.exited == nil {
+		status = exitSignalBase + int(number) // the signal arrived before the child started
+	}
+	if status == exit.OK {
+		return err
+	}
+	return exit.WithCode(status, err)
+}
