@@ -33,6 +33,14 @@ func On(stack Stack) Host {
 	return Host{stack, &dns.Resolver{Lookup: stack.LookupHost, Connect: stack.DialContext}}
 }
 
+// Stack returns the stack that h uses. A library that opens its own sockets needs a replacement from a fake one.
+func (h Host) Stack() Stack {
+	if h.stack == nil {
+		return &thisMachine
+	}
+	return h.stack
+}
+
 // WithKeepAlive returns a Host whose Listen and Connect make connections with these keep-alive settings. Its listeners
 // do not use Multipath TCP, whose sockets lack some TCP options. A replaced stack has no such settings.
 func (h Host) WithKeepAlive(keepAlive net.KeepAliveConfig) Host {
@@ -49,17 +57,17 @@ func (h Host) WithKeepAlive(keepAlive net.KeepAliveConfig) Host {
 
 // Listen is like [net.Listen].
 func (h Host) Listen(network, addr string) (net.Listener, error) {
-	return h.stackOrDefault().Listen(network, addr)
+	return h.Stack().Listen(network, addr)
 }
 
 // ListenPacket is like [net.ListenPacket].
 func (h Host) ListenPacket(network, addr string) (net.PacketConn, error) {
-	return h.stackOrDefault().ListenPacket(network, addr)
+	return h.Stack().ListenPacket(network, addr)
 }
 
 // Connect is like [net.Dialer.DialContext].
 func (h Host) Connect(ctx context.Context, network, addr string) (net.Conn, error) {
-	return h.stackOrDefault().DialContext(ctx, network, addr)
+	return h.Stack().DialContext(ctx, network, addr)
 }
 
 // Dial is like Connect, but tolerates a slow name server. See package dns.
@@ -69,7 +77,7 @@ func (h Host) Dial(ctx context.Context, network, addr string) (net.Conn, error) 
 
 // LookupHost is like [net.Resolver.LookupHost].
 func (h Host) LookupHost(ctx context.Context, host string) ([]string, error) {
-	return h.stackOrDefault().LookupHost(ctx, host)
+	return h.Stack().LookupHost(ctx, host)
 }
 
 // LookupAll is [dns.Resolver.LookupAll] for the resolver that Dial uses.
@@ -78,14 +86,7 @@ func (h Host) LookupAll(ctx context.Context, addrs []string) []string {
 }
 
 // InterfaceAddrs is like [net.InterfaceAddrs].
-func (h Host) InterfaceAddrs() ([]net.Addr, error) { return h.stackOrDefault().InterfaceAddrs() }
-
-func (h Host) stackOrDefault() Stack {
-	if h.stack == nil {
-		return &thisMachine
-	}
-	return h.stack
-}
+func (h Host) InterfaceAddrs() ([]net.Addr, error) { return h.Stack().InterfaceAddrs() }
 
 func (h Host) resolverOrDefault() *dns.Resolver {
 	if h.resolver == nil {

@@ -44,15 +44,23 @@ type packet struct {
 }
 
 func (p *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
+	received, err := p.receive()
+	if err != nil {
+		return 0, nil, err
+	}
+	return copy(b, received.data), net.UDPAddrFromAddrPort(received.from), nil
+}
+
+func (p *packetConn) receive() (packet, error) {
 	p.changed.L.Lock()
 	defer p.changed.L.Unlock()
 
 	for {
 		switch {
 		case p.isClosed:
-			return 0, nil, p.opError("read", net.ErrClosed)
+			return packet{}, p.opError("read", net.ErrClosed)
 		case hasPassed(p.deadline):
-			return 0, nil, p.opError("read", os.ErrDeadlineExceeded)
+			return packet{}, p.opError("read", os.ErrDeadlineExceeded)
 		case len(p.queue) == 0:
 			p.changed.waitUntil(p.deadline)
 		case !hasPassed(p.queue[0].arrivesAt):
@@ -60,28 +68,35 @@ func (p *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 		default:
 			first := p.queue[0]
 			p.queue = p.queue[1:]
-			return copy(b, first.data), net.UDPAddrFromAddrPort(first.from), nil
+			return first, nil
 		}
 	}
 }
 
 func (p *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
+	if err := p.send(b, addr.String()); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}
+
+func (p *packetConn) send(b []byte, addr string) error {
 	p.changed.L.Lock()
 	defer p.changed.L.Unlock()
 
 	if p.isClosed {
-		return 0, p.opError("write", net.ErrClosed)
+		return p.opError("write", net.ErrClosed)
 	}
-	remote, err := p.host.resolve(addr.String())
+	remote, err := p.host.resolve(addr)
 	if err != nil {
-		return 0, p.opError("write", err)
+		return p.opError("write", err)
 	}
 
 	n := p.host.network
 	to := n.hostAt(p.host, remote.Addr())
 	link := n.links[route{p.host, to}]
 	if to == nil || link.Cut || link.Refuse {
-		return len(b), nil
+		return nil
 	}
 	if receiver := socketAt(to.packets, remote); receiver != nil {
 		from := p.local
@@ -90,7 +105,7 @@ func (p *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 		}
 		receiver.enqueue(packet{bytes.Clone(b), from, time.Now().Add(link.Delay)})
 	}
-	return len(b), nil
+	return nil
 }
 
 // enqueue keeps the queue in order of arrival, so that a slow link does not delay the others.

@@ -24,6 +24,6 @@
 //
 // # Goroutines
 //
-// readEvents, updateViewLoop, joinLoop, reloadKeysLoop and the two readers of the transport run until Close. All others
-// are short-lived or belong to serf.
+// readEvents, updateViewLoop, joinLoop and reloadKeysLoop run until Close. All others are short-lived, or belong to
+// serf and memberlist.
 package gossip

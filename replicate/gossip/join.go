@@ -115,8 +115,8 @@ func (g *Pool) liveAddresses() map[string]bool {
 
 // joinOnce tries every seed address that is not already a member. The first success discovers most other members.
 func (g *Pool) joinOnce() {
-	addresses, problems := g.seeds(g.transport.ctx)
-	ctx, cancel := context.WithTimeout(g.transport.ctx, 2*streamTimeout)
+	addresses, problems := g.seeds(g.port.ctx)
+	ctx, cancel := context.WithTimeout(g.port.ctx, 2*streamTimeout)
 	defer cancel()
 	unresolved, outcome := len(problems) > 0 && len(problems) == len(g.config.Join), Joined
 	if alone, _ := g.connectivity(); alone && g.config.LoadAddresses != nil {

@@ -30,7 +30,7 @@ type Pool struct {
 	timing           Timing
 
 	serf        *serf.Serf
-	transport   *transport
+	port        *port
 	view        atomic.Pointer[memberView]
 	clusterID   atomic.Pointer[string] // our own; "" while unknown
 	brokenConns atomic.Uint64          // connections that timed out or were closed early
@@ -79,7 +79,7 @@ func Open(c Config) (*Pool, error) {
 	g.workers.Go(g.readEvents)
 	if g.serf, err = serf.Create(config); err != nil {
 		close(g.stop)
-		return nil, errors.Join(fmt.Errorf("start gossip: %w", err), g.transport.Shutdown())
+		return nil, errors.Join(fmt.Errorf("start gossip: %w", err), g.port.abandon())
 	}
 	g.updateView()
 	g.workers.Go(g.updateViewLoop)
@@ -124,19 +124,19 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 	m.GossipToTheDeadTime = 30 * g.timing.Probe
 	m.EnableCompression = false // LZW costs more CPU than the few bytes are worth
 
-	bind, port, err := g.resolveBind()
+	bind, number, err := g.resolveBind()
 	if err != nil {
 		return nil, err
 	}
-	if g.transport, err = openTransport(g.config.Net, bind, port, logger); err != nil {
+	if g.port, err = openPort(g.config.Net, bind, number, logger); err != nil {
 		return nil, fmt.Errorf("bind gossip port %s: %w", g.config.Bind, err)
 	}
-	m.Transport = g.transport
+	m.Transport = g.port
 	m.BindAddr = bind
-	m.BindPort = g.transport.addr().Port
+	m.BindPort = g.port.number
 	m.AdvertisePort = m.BindPort
 	if err := g.advertise(m, bind); err != nil {
-		return nil, errors.Join(err, g.transport.Shutdown())
+		return nil, errors.Join(err, g.port.abandon())
 	}
 
 	s := serf.DefaultConfig()
@@ -184,7 +184,7 @@ func (g *Pool) advertise(m *memberlist.Config, bind string) (err error) {
 		return fmt.Errorf("gossip is bound to %s; set --advertise to an address that the other sidecars can reach",
 			bind)
 	}
-	ip, _, err := g.transport.FinalAdvertiseAddr(m.AdvertiseAddr, m.AdvertisePort)
+	ip, _, err := g.port.FinalAdvertiseAddr(m.AdvertiseAddr, m.AdvertisePort)
 	if err != nil {
 		return fmt.Errorf("--advertise %s: %w", g.config.Advertise, err)
 	}
@@ -469,7 +469,7 @@ func (g *Pool) Leave() error {
 // Close shuts gossip down. Unless Leave was called first, the other members see a failure.
 func (g *Pool) Close() (err error) {
 	g.closeOnce.Do(func() {
-		g.transport.cancel()
+		g.port.cancel()
 		err = g.serf.Shutdown()
 		close(g.stop)
 		g.workers.Wait()

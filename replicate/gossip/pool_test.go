@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -126,24 +127,24 @@ func TestSidecarsFindEachOtherThroughOneAddress(t *testing.T) {
 	})
 }
 
-// hangingSocket is a host with one UDP socket, on which a write can be made to hang.
+// hangingSocket is a host with one gossip port, on which a write can be made to hang.
 type hangingSocket struct {
 	*memnet.Host
-	net.PacketConn
+	memberlist.NodeAwareTransport
 	hangsOnce atomic.Bool
 	until     <-chan struct{}
 }
 
-func (s *hangingSocket) ListenPacket(network, addr string) (_ net.PacketConn, err error) {
-	s.PacketConn, err = s.Host.ListenPacket(network, addr)
-	return s, err
+func (s *hangingSocket) ListenGossip(addr string) (_ memberlist.NodeAwareTransport, number int, err error) {
+	s.NodeAwareTransport, number, err = s.Host.ListenGossip(addr)
+	return s, number, err
 }
 
-func (s *hangingSocket) WriteTo(b []byte, addr net.Addr) (int, error) {
+func (s *hangingSocket) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
 	if s.hangsOnce.Swap(false) {
 		<-s.until
 	}
-	return s.PacketConn.WriteTo(b, addr)
+	return s.NodeAwareTransport.WriteToAddress(b, to)
 }
 
 func TestTagsArriveIfTheirBroadcastIsNeverSent(t *testing.T) {
