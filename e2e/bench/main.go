@@ -7,9 +7,8 @@
 //	go run ./e2e/bench -against OTHER   compare this build with another sidecar binary
 //
 // The default benchmarks are idle, start, latency, commit, replicated, pipeline, transactions and data. The others take
-// minutes and run only with -only: rest, sizing, memory, starved, keys, mirrored, copies, groups, readers, consumers,
-// seek, commands, failover, tls and tuning. Of these, memory and starved need root, for control groups. With -against,
-// tls includes the other binary.
+// minutes and run only with -only: rest, sizing, memory, mirrored, readers, consumers, seek, failover, tls and tuning.
+// Of these, memory needs root, for control groups. With -against, tls includes the other binary.
 //
 // With -only, backlog measures Kafka alone on the load that backfill measures with workers.
 // The benchmark datapath needs both root and -against.
@@ -55,17 +54,12 @@ var parts = []struct {
 	{"rest", (*bench).rest, true},
 	{"sizing", (*bench).sizing, true},
 	{"memory", (*bench).memory, true},
-	{"starved", (*bench).starved, true},
-	{"keys", (*bench).keys, true},
 	{"mirrored", (*bench).mirrored, true},
-	{"copies", (*bench).copies, true},
-	{"groups", (*bench).groups, true},
 	{"readers", (*bench).readers, true},
 	{"consumers", (*bench).consumers, true},
 	{"seek", (*bench).seek, true},
 	{"backlog", (*bench).backlog, true},
 	{"backfill", (*bench).backfill, true},
-	{"commands", (*bench).commands, true},
 	{"failover", (*bench).failover, true},
 	{"tls", (*bench).tls, true},
 	{"tuning", (*bench).tuning, true},
