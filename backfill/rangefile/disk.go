@@ -1,7 +1,6 @@
 package rangefile
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/atomicfile"
 )
 
 // maxFileSize allows for about half a million ranges.
@@ -84,9 +85,12 @@ func Write(path string, file File) error {
 		return fmt.Errorf("cannot write a valid range file: %w", err)
 	}
 
-	if err := replace(followLinks(path), content); err != nil {
+	if err := store(followLinks(path), content); err != nil {
 		// The name of the temporary file would only confuse.
-		return fmt.Errorf("write %s: %w", path, cmp.Or(errors.Unwrap(err), err))
+		if errno, ok := errors.AsType[syscall.Errno](err); ok {
+			err = errno
+		}
+		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return nil
 }
@@ -100,7 +104,8 @@ func followLinks(path string) string {
 	return target
 }
 
-func replace(path string, content []byte) error {
+// store writes a regular file durably, and keeps its mode.
+func store(path string, content []byte) error {
 	mode := fs.FileMode(0o644)
 	if old, err := os.Stat(path); err == nil {
 		if !old.Mode().IsRegular() {
@@ -115,19 +120,12 @@ func replace(path string, content []byte) error {
 	}
 	defer dir.Close()
 
-	tmp, err := os.CreateTemp(dir.Name(), ".offset-sidecar-*")
+	err = atomicfile.Replace(path, content, func(tmp *os.File) error {
+		// Some file systems have no modes.
+		_ = tmp.Chmod(mode)
+		return nil
+	})
 	if err != nil {
-		return err
-	}
-	defer os.Remove(tmp.Name())
-
-	// Some file systems have no modes.
-	_ = tmp.Chmod(mode)
-	_, err = tmp.Write(content)
-	if err = cmp.Or(err, tmp.Sync(), tmp.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp.Name(), path); err != nil {
 		return err
 	}
 	return dir.Sync()

@@ -7,14 +7,16 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/atomicfile"
 )
 
 // writeOutputFile is like [os.WriteFile], but a failed write leaves an existing regular file intact, unless that file
 // can only be written in place.
 func writeOutputFile(path string, content []byte) error {
 	if target, old := regularFileAt(path); old != nil {
-		replaced, err := replaceFile(target, old, content)
-		if replaced || err != nil {
+		err := replaceKeepingAccess(target, old, content)
+		if !errors.Is(err, atomicfile.ErrCannotReplace) {
 			return err
 		}
 	}
@@ -41,42 +43,20 @@ func regularFileAt(path string) (target string, info fs.FileInfo) {
 	return target, info
 }
 
-// replaceFile renames a temporary file with the same mode and owner over path. It returns false and no error if path
-// cannot be replaced, for example because it is a bind mount or its directory is read-only.
-func replaceFile(path string, old fs.FileInfo, content []byte) (replaced bool, err error) {
+// replaceKeepingAccess replaces the file at path with one of the same mode and owner.
+func replaceKeepingAccess(path string, old fs.FileInfo, content []byte) error {
 	// A rename would ignore the file's write protection.
 	probe, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
-		return false, err
+		return err
 	}
 	_ = probe.Close()
 
-	tmp, err := os.CreateTemp(filepath.Dir(path), ".offset-sidecar-*")
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		// On a full disk, writing in place could truncate the old file and then fail too.
-		return false, err
-	}
-	if err != nil {
-		return false, nil
-	}
-	defer os.Remove(tmp.Name())
-	defer tmp.Close()
-
-	owner, ok := old.Sys().(*syscall.Stat_t)
-	if !ok {
-		return false, nil
-	}
-	if err := tmp.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
-		return false, nil
-	}
-	if err := tmp.Chmod(old.Mode()); err != nil {
-		return false, nil
-	}
-
-	_, err = tmp.Write(content)
-	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return false, err
-	}
-	renameErr := os.Rename(tmp.Name(), path)
-	return renameErr == nil, nil
+	return atomicfile.Replace(path, content, func(tmp *os.File) error {
+		owner := old.Sys().(*syscall.Stat_t)
+		if err := tmp.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
+			return err
+		}
+		return tmp.Chmod(old.Mode())
+	})
 }
