@@ -1,5 +1,5 @@
-# 'make release' builds the release in dist/. The release workflow also publishes it. The chart is packaged in bin/,
-# because GoReleaser needs dist/ to be empty after the hook.
+# 'make release' builds the release in dist/. The release workflow also publishes it. The hooks write to bin/,
+# because GoReleaser needs dist/ to be empty after them.
 version: 2
 project_name: offset-sidecar
 
@@ -8,6 +8,7 @@ snapshot:
 
 before:
   hooks:
+    - make licenses
     - helm package examples/kubernetes/chart --destination bin --version {{ .Version }} --app-version {{ .Version }}
 
 builds:
@@ -19,7 +20,16 @@ builds:
     mod_timestamp: "{{ .CommitTimestamp }}"
 
 archives:
-  - files: [LICENSE, README.md, CHANGELOG.md, ARCHITECTURE.md, CONTRIBUTING.md, SECURITY.md, docs, examples]
+  - files:
+      - LICENSE
+      - README.md
+      - CHANGELOG.md
+      - ARCHITECTURE.md
+      - CONTRIBUTING.md
+      - SECURITY.md
+      - docs
+      - examples
+      - {src: bin/licenses, dst: licenses}
 
 checksum:
   name_template: checksums.txt

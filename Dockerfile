@@ -1,4 +1,4 @@
-# The image has only the program and CA certificates:
+# The image has only the program, CA certificates and the licenses:
 #   docker build -t offset-sidecar .
 #   docker buildx build --platform linux/amd64,linux/arm64 -t offset-sidecar .
 # Go cross-compiles, so no emulator is needed. The default after :- is for builders without BuildKit.
@@ -7,6 +7,7 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
+RUN make licenses
 # Both are optional. VERSION replaces the source's number, and 'offset-sidecar version' adds COMMIT.
 ARG VERSION
 ARG COMMIT
@@ -15,6 +16,7 @@ RUN GOARCH=$TARGETARCH make build VERSION=$VERSION COMMIT=$COMMIT
 
 WORKDIR /image
 RUN install -D -m 644 -t etc/ssl/certs /etc/ssl/certs/ca-certificates.crt && mv /src/bin/offset-sidecar .
+RUN mv /src/LICENSE /src/bin/licenses .
 # The names for 'docker run --user'.
 RUN printf 'root:x:0:0::/:\nnonroot:x:65532:65532::/data:\n' >etc/passwd && printf 'root:x:0:\nnonroot:x:65532:\n' >etc/group
 # A new volume gets this directory's mode, so any user can write to it.

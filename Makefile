@@ -1,4 +1,4 @@
-.PHONY: compose test full lint vulncheck cross oracle race fuzz e2e faults bench soak long build release kubernetes kubernetes-bench
+.PHONY: compose test full licenses lint vulncheck cross oracle race fuzz e2e faults bench soak long build release kubernetes kubernetes-bench
 
 # Go finds the commit itself in a clone, but not in a linked work tree.
 COMMIT ?= $(shell git describe --always --dirty --abbrev=12 --exclude '*' 2>/dev/null)
@@ -7,6 +7,8 @@ E2E = $(filter-out %/soak,$(shell go list -tags e2e ./e2e/...))
 # -s -w drops the debug information, which is a quarter of the binary. VERSION, if set, replaces the number.
 # The tags drop the debug pages of gRPC and the man page generator, which the sidecar does not use.
 build: ; CGO_ENABLED=0 go build -trimpath -tags grpcnotrace,urfave_cli_no_docs -ldflags '-s -w -X main.version=$(VERSION) -X main.revision=$(COMMIT)' -o bin/offset-sidecar ./cmd/offset-sidecar
+# The notices for the archives and the image.
+licenses: ; rm -rf bin/licenses && .ci/licenses bin/licenses
 # Builds the archives and the Helm chart in dist/, and publishes nothing. Needs goreleaser and helm.
 release:
 	rm -f bin/offset-sidecar-*.tgz

@@ -5,6 +5,7 @@ package release
 
 import (
 	"crypto/sha256"
+	"debug/buildinfo"
 	"fmt"
 	"os"
 	"os/exec"
@@ -112,6 +113,8 @@ func TestUnpackedArchiveServesAConsumerGroup(t *testing.T) {
 	if got := run(t, unpacked, binary, "version"); got != "offset-sidecar 1.2.3"+commit {
 		t.Errorf("%q does not name the tag", got)
 	}
+	checkNotices(t, binary, filepath.Join(unpacked, "licenses"))
+
 	t.Setenv("E2E_BINARY", binary)
 	s := &lab.Sidecar{Subcommand: "dev", Command: func(cmd *exec.Cmd) { cmd.Dir, cmd.Env = unpacked, []string{} }}
 	must(0, s.Up())(t)
@@ -124,6 +127,21 @@ func TestUnpackedArchiveServesAConsumerGroup(t *testing.T) {
 			t.Errorf("the group read %q, want %q", got, record)
 		}
 	}
+}
+
+// checkNotices checks that dir has a license for each module in the binary, and lists the module's version.
+func checkNotices(t *testing.T, binary, dir string) {
+	t.Helper()
+	index := string(must(os.ReadFile(filepath.Join(dir, "README.txt")))(t))
+	for _, module := range must(buildinfo.ReadFile(binary))(t).Deps {
+		if run(t, dir, "find", module.Path, "-iname", "LICENSE*") == "" {
+			t.Errorf("%s has no license", module.Path)
+		}
+		if !strings.Contains(index, "\n"+module.Path+"@"+module.Version+"\n") {
+			t.Errorf("README.txt does not list %s@%s", module.Path, module.Version)
+		}
+	}
+	run(t, dir, "grep", "Mozilla Public License", "github.com/hashicorp/raft/LICENSE")
 }
 
 // A new zsh profile, as on macOS, has not started the completion system.
