@@ -1,4 +1,4 @@
-.PHONY: compose test full licenses lint vulncheck cross oracle race fuzz e2e faults bench soak long build release kubernetes kubernetes-bench
+.PHONY: compose test portable full licenses lint vulncheck cross oracle race fuzz e2e faults bench soak long build release kubernetes kubernetes-bench
 
 # Go finds the commit itself in a clone, but not in a linked work tree.
 COMMIT ?= $(shell git describe --always --dirty --abbrev=12 --exclude '*' 2>/dev/null)
@@ -15,6 +15,7 @@ release:
 	goreleaser release --clean $(if $(shell git tag --points-at HEAD),--skip=publish,--snapshot)
 	mv bin/offset-sidecar-*.tgz dist/
 test:  ; go test ./...
+portable: ; .ci/portable
 full:  ; .ci/full
 lint:  ; .ci/lint
 # Needs the network, for the Go vulnerability database.

@@ -16,8 +16,9 @@
 //	cluster       failover, network partitions, rollouts, upgrades and recovery
 //	security      ACLs, TLS and peer authentication
 //	proxy         listeners, bad requests, broker outages and __consumer_offsets
-//	limits        little memory, CPU or disk, large loads and short-lived credentials
-//	operations    commands, signals, telemetry, manifests and the examples
+//	limits        little memory, CPU or disk, and large loads
+//	operations    commands, signals, manifests and the examples
+//	debian        short-lived credentials and telemetry, with servers from Debian's packages
 //	demo          the demo, the backfill example, and the output that the manual shows
 //	page          the dashboard, in Chromium
 //	twin          an application's life, with sidecars and without at the same time
@@ -28,7 +29,8 @@
 //	compose       a script that tests the Docker Compose example
 //	bench         a program with the benchmarks
 //
-// Tests with namespaces, mounts or control groups need root. Package core has none.
+// Tests with namespaces, mounts or control groups need root. Package core has none. Only debian, page, release,
+// kubernetes and compose need Debian 12 or conda, and only kubernetes needs cgroup v1.
 //
 // # Support
 //
@@ -46,6 +48,7 @@
 //	              whatever still fails is a bug in the test or the client
 //	E2E_BINARY    test this sidecar binary instead of building one; build it with CGO_ENABLED=0
 //	E2E_CACHE     install into this directory
+//	E2E_PORTABLE  fail a test that needs Debian 12 or conda; 'make portable' sets it
 //
 // # Client drivers
 //

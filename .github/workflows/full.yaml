@@ -1,5 +1,5 @@
-# These tests need root and cgroup v1, which GitHub's own runners lack. They run only if the repository variable
-# FULL_RUNNER has the label of a self-hosted runner (CONTRIBUTING.md). A release does not wait for them.
+# This adds the tests that need Debian 12 or cgroup v1 to those of portable.yaml. It runs only if the repository variable
+# FULL_RUNNER has the label of a self-hosted runner (CONTRIBUTING.md). A release does not wait for it.
 name: Full tests
 
 on:

@@ -11,8 +11,11 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
 
+  portable:
+    uses: ./.github/workflows/portable.yaml
+
   archives:
-    needs: ci
+    needs: [ci, portable]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -35,7 +38,7 @@ jobs:
   # The repository variable IMAGE names the image, as REGISTRY/OWNER/offset-sidecar. GitHub's own registry needs no
   # secrets. For another one, set REGISTRY_USER and REGISTRY_PASSWORD.
   image:
-    needs: ci
+    needs: [ci, portable]
     if: vars.IMAGE != ''
     runs-on: ubuntu-24.04
     permissions:

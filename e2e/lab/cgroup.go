@@ -102,6 +102,10 @@ func NewMemoryLimit(name string, bytes int64) (*MemoryLimit, error) {
 	if err != nil {
 		return nil, err
 	}
+	if group.v2 {
+		// A pod has no swap, but a stock CI runner does. A kernel without swap lacks the file.
+		_ = os.WriteFile(filepath.Join(group.dir, "memory.swap.max"), []byte("0"), 0o644)
+	}
 
 	ctx, cancel := context.WithCancel(context.Background())
 	g := &MemoryLimit{cgroup: group, limit: bytes, stopSampling: cancel}

@@ -13,14 +13,15 @@ import (
 type Network struct {
 	Namespaces []*Namespace
 
-	bridge string
+	// The bridge has a namespace of its own. On the host, Docker's firewall would drop what it forwards.
+	hub, uplink string
 }
 
 // Namespace is a network namespace with its own address.
 type Namespace struct {
 	Host string
 
-	name, veth string
+	name string
 }
 
 // NewNetwork makes a network of n namespaces. A process can have only one at a time.
@@ -33,20 +34,21 @@ func NewNetwork(n int) (*Network, error) {
 	}
 	id := os.Getpid() % 100_000
 	subnet := fmt.Sprintf("10.213.%d", id%250)
-	nw := &Network{bridge: fmt.Sprintf("osb%d", id)}
+	nw := &Network{hub: fmt.Sprintf("os%d-hub", id), uplink: fmt.Sprintf("osb%d", id)}
 	steps := []string{
-		"ip link add " + nw.bridge + " type bridge",
-		fmt.Sprintf("ip addr add %s.254/24 dev %s", subnet, nw.bridge),
-		"ip link set " + nw.bridge + " up",
+		"ip netns add " + nw.hub,
+		fmt.Sprintf("ip -n %s link add br0 up type bridge", nw.hub),
+		fmt.Sprintf("ip link add %s up type veth peer name host netns %s", nw.uplink, nw.hub),
+		fmt.Sprintf("ip -n %s link set host master br0 up", nw.hub),
+		fmt.Sprintf("ip addr add %s.254/24 dev %s", subnet, nw.uplink),
 	}
 	for i := range n {
-		ns := &Namespace{Host: fmt.Sprintf("%s.%d", subnet, i+1), name: fmt.Sprintf("os%d-%d", id, i),
-			veth: fmt.Sprintf("osv%d-%d", id, i)}
+		ns := &Namespace{Host: fmt.Sprintf("%s.%d", subnet, i+1), name: fmt.Sprintf("os%d-%d", id, i)}
 		nw.Namespaces = append(nw.Namespaces, ns)
 		steps = append(steps,
 			"ip netns add "+ns.name,
-			fmt.Sprintf("ip link add %s type veth peer name eth0 netns %s", ns.veth, ns.name),
-			fmt.Sprintf("ip link set %s master %s up", ns.veth, nw.bridge),
+			fmt.Sprintf("ip -n %s link add port%d type veth peer name eth0 netns %s", nw.hub, i, ns.name),
+			fmt.Sprintf("ip -n %s link set port%d master br0 up", nw.hub, i),
 			fmt.Sprintf("ip -n %s addr add %s/24 dev eth0", ns.name, ns.Host),
 			fmt.Sprintf("ip -n %s link set eth0 up", ns.name),
 			fmt.Sprintf("ip -n %s link set lo up", ns.name),
@@ -121,8 +123,8 @@ func (nw *Network) Heal() error {
 // Remove deletes the namespaces and the bridge. Processes in them must have exited.
 func (nw *Network) Remove() {
 	for _, ns := range nw.Namespaces {
-		_ = runCommand("ip netns del " + ns.name) // also deletes its end of the veth pair
-		_ = runCommand("ip link del " + ns.veth)
+		_ = runCommand("ip netns del " + ns.name)
 	}
-	_ = runCommand("ip link del " + nw.bridge)
+	_ = runCommand("ip link del " + nw.uplink)
+	_ = runCommand("ip netns del " + nw.hub)
 }

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Package limits tests little memory, CPU or disk, large loads and short-lived credentials.
+// Package limits tests little memory, CPU or disk, and large loads.
 // Its tests need the whole machine, so none is parallel, and no other package may run beside it.
 package limits
 

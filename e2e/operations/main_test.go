@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Package operations tests commands, signals, telemetry, manifests and the examples.
+// Package operations tests commands, signals, manifests and the examples.
 package operations
 
 import (

@@ -52,7 +52,7 @@ func clone(t *testing.T) string {
 }
 
 func TestWorkflowsPassActionlint(t *testing.T) {
-	if out := run(t, clone(t), "actionlint", "-verbose"); !strings.Contains(out, "Found 0 errors in 3 files") {
+	if out := run(t, clone(t), "actionlint", "-verbose"); !strings.Contains(out, "Found 0 errors in 4 files") {
 		t.Error(out)
 	}
 }

@@ -1,6 +1,6 @@
 //go:build e2e
 
-package limits
+package debian
 
 import (
 	"encoding/base64"

@@ -1,6 +1,6 @@
 //go:build e2e
 
-package operations
+package debian
 
 import (
 	"encoding/json"
