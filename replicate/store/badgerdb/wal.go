@@ -1,6 +1,7 @@
 package badgerdb
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,48 +23,43 @@ type walScan struct {
 	zeroTail                  bool   // only zeros follow end
 }
 
-// scanWAL reads a write-ahead log by the same rules as badger's logFile.iterate.
+// scanWAL finds the transactions that badger would replay from a write-ahead log: those before the first incomplete one.
 func scanWAL(b []byte) walScan {
 	w := walScan{validBytes: min(LogHeaderBytes, len(b))}
-	var open uint64 // the transaction in progress
-	at := w.validBytes
-scan:
 	for {
-		e, n := ReadWALEntry(b[at:])
-		if n == 0 {
+		version, size := readTransaction(b[w.validBytes:])
+		if size == 0 {
 			break
 		}
-		at += n
-		switch {
-		case e.meta&metaTxn != 0:
-			if open == 0 {
-				open = e.Version()
-			}
-			if open != e.Version() {
-				break scan
-			}
-			continue
-		case e.meta&metaFinTxn != 0:
-			version, err := strconv.ParseUint(string(e.Value), 10, 64)
-			if err != nil || open != version {
-				break scan
-			}
-		case open != 0:
-			break scan
-		default:
-			open = e.Version()
-		}
-
-		// This entry completes the open transaction.
-		if w.firstVersion == 0 {
-			w.firstVersion = open
-		}
-		w.lastVersion = open
-		w.validBytes = at
-		open = 0
+		w.firstVersion = cmp.Or(w.firstVersion, version)
+		w.lastVersion = version
+		w.validBytes += size
 	}
 	w.zeroTail = allZero(b[w.validBytes:])
 	return w
+}
+
+// readTransaction returns the version and size of the transaction at the start of b, or zeros if it is incomplete.
+//
+// A transaction is a run of entries with metaTxn and one version, and then a marker whose value is that version. An
+// entry with neither flag is complete by itself.
+func readTransaction(b []byte) (version uint64, size int) {
+	entry, n := ReadWALEntry(b)
+	version = entry.Version()
+	if n > 0 && !entry.isInTxn() && !entry.EndsTxn() {
+		return version, n
+	}
+
+	for n > 0 && entry.isInTxn() && entry.Version() == version {
+		size += n
+		entry, n = ReadWALEntry(b[size:])
+	}
+
+	hasMarker := n > 0 && entry.EndsTxn() && !entry.isInTxn()
+	if size == 0 || !hasMarker || string(entry.Value) != strconv.FormatUint(version, 10) {
+		return 0, 0
+	}
+	return version, size + n
 }
 
 // WALEntry is one entry of a write-ahead log. It is exported for crash tests, which need to find transaction
@@ -80,6 +76,8 @@ func (e *WALEntry) Version() uint64 {
 	}
 	return math.MaxUint64 - binary.BigEndian.Uint64(e.Key[len(e.Key)-8:])
 }
+
+func (e *WALEntry) isInTxn() bool { return e.meta&metaTxn != 0 }
 
 // EndsTxn reports whether the entry is the marker that completes a transaction.
 func (e *WALEntry) EndsTxn() bool { return e.meta&metaFinTxn != 0 }
