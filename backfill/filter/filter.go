@@ -21,15 +21,22 @@ type Filter struct {
 	Groups   *coordinator.Coordinator
 
 	mu      sync.Mutex
-	Machine *part.Machine
+	machine *part.Machine
 }
 
+// New returns a Filter that takes over machine.
+func New(machine *part.Machine) *Filter {
+	return &Filter{Prepared: make(chan struct{}), machine: machine}
+}
+
+// With calls use while no request can reach the rules.
 func (f *Filter) With(use func(*part.Machine)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	use(f.Machine)
+	use(f.machine)
 }
 
+// Fail fails the part.
 func (f *Filter) Fail(failure *part.Failure) { f.With(func(m *part.Machine) { m.Fail(failure) }) }
 
 // FailOn fails the part if the worker itself has an error.
@@ -39,6 +46,7 @@ func (f *Filter) FailOn(what string, err error) {
 	}
 }
 
+// Progress returns how far the part is.
 func (f *Filter) Progress() (progress part.Progress) {
 	f.With(func(m *part.Machine) { progress = m.Progress() })
 	return progress

@@ -67,7 +67,7 @@ func run(c *subcommand.Invocation, open Opener) error {
 	if err := t.config.Validate(true); err != nil {
 		return exit.UsageError(err)
 	}
-	a := &attempt{task: t, filter: &filter.Filter{Prepared: make(chan struct{})}}
+	a := &attempt{task: t}
 	if a.dir, err = stateDir(c); err != nil {
 		return err
 	}
@@ -103,12 +103,12 @@ func (a *attempt) startMachine(ctx context.Context, log io.Writer) {
 		failure = cmp.Or(previous.Failure, restarted)
 	}
 	if failure != nil {
-		a.filter.Machine = part.New(a.group, a.ranges, a.options.Options, nil)
+		a.filter = filter.New(part.New(a.group, a.ranges, a.options.Options, nil))
 		a.filter.Fail(failure)
 		return
 	}
 
-	a.filter.Machine = part.New(a.group, a.ranges, a.options.Options, batch.NewDecoder(k.Raw))
+	a.filter = filter.New(part.New(a.group, a.ranges, a.options.Options, batch.NewDecoder(k.Raw)))
 	go a.watchTopics(ctx, k)
 }
 
