@@ -1,5 +1,14 @@
 // Offset-sidecar is a Kafka proxy that also coordinates one application's consumer groups and stores their offsets. See
 // README.md for usage and ARCHITECTURE.md for the packages.
+//
+// This package has the table of subcommands, and 'run' and 'dev'. Its subpackages are private to it:
+//
+//	subcommand   declares subcommands, their flags and their help
+//	ctl/...      the operators' subcommands, such as 'groups', 'status', 'doctor' and 'adopt', and their clients
+//	backfill     'backfill' and 'worker'
+//	manifest     'manifest'
+//	demo         the shop of 'dev --demo'
+//	sidecartest  for tests: the program and whole clusters in the test's process
 package main
 
 import (

@@ -141,6 +141,12 @@ func anchors(page string) (all []string) {
 // textFiles returns the contents of the files that can refer to the manual, by their path from the repository root.
 func textFiles(t *testing.T) map[string]string {
 	t.Helper()
+
+	// The test cache has not seen the Chdir of TestMain. Without this one, it would miss changes to the files.
+	if err := os.Chdir("."); err != nil {
+		t.Fatal(err)
+	}
+
 	extensions := []string{".md", ".go", ".yaml", ".json", ".js", ".html", ".allow"}
 	notOurs := []string{"node_modules", "target", "bin"}
 	files := map[string]string{}

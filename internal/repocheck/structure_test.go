@@ -27,14 +27,25 @@ const module = "github.com/offset-sidecar/offset-sidecar"
 // stateMachines get the time, ids and topics as input, so that scripts and simulations can replay them.
 const stateMachines = "./coordinator/group ./coordinator/ownership ./proxy/acl ./backfill/part"
 
-// prohibitions lists direct imports that would break the architecture. The patterns are those of the go command.
-// except exempts some of the packages, and allowed some of the imports.
+const testHelpers = "./internal/cmdtest ./internal/loopback ./internal/memnet ./internal/syncbuf ./internal/testseed " +
+	"./internal/tier ./internal/tlstest ./internal/wait ./cmd/offset-sidecar/sidecartest " +
+	"./coordinator/coordinatortest ./replicate/peer/peertest"
+
+// prohibitions lists direct imports that would break the architecture, beyond the order of the top-level folders
+// (layers_test.go). The patterns are those of the go command. except exempts some of the packages, and allowed some of
+// the imports.
 var prohibitions = []struct{ rule, packages, except, imports, allowed string }{
 	{
-		rule:     "internal is the lowest layer",
-		packages: "./internal/...",
-		imports:  "./...",
-		allowed:  "./internal/...",
+		rule:     "test helpers are not part of the program",
+		packages: "./...",
+		except:   testHelpers,
+		imports:  testHelpers + " testing/...",
+	},
+	{
+		rule:     "only 'dev' has an embedded broker",
+		packages: "./...",
+		except:   "./cmd/offset-sidecar ./cmd/offset-sidecar/demo ./internal/devkafka " + testHelpers,
+		imports:  "./internal/devkafka github.com/twmb/franz-go/pkg/kfake",
 	},
 	{
 		rule:     "state machines have no I/O, locks or randomness",
@@ -95,6 +106,44 @@ var prohibitions = []struct{ rule, packages, except, imports, allowed string }{
 		packages: "./cmd/offset-sidecar/...",
 		except:   "./cmd/offset-sidecar ./cmd/offset-sidecar/sidecartest",
 		imports:  "./sidecar/daemon",
+	},
+	{
+		rule:     "only the table of subcommands knows them all",
+		packages: "./cmd/offset-sidecar/...",
+		except:   "./cmd/offset-sidecar",
+		imports:  "./cmd/offset-sidecar/ctl/groups ./cmd/offset-sidecar/ctl/local ./cmd/offset-sidecar/manifest",
+	},
+	{
+		rule:     "'manifest' and the demo use no operator's client",
+		packages: "./cmd/offset-sidecar/manifest ./cmd/offset-sidecar/demo",
+		imports:  "net/http ./cmd/offset-sidecar/ctl/...",
+	},
+	{
+		rule:     "the recovery and the HTTP servers do not know the proxy",
+		packages: "./sidecar/recovery ./admin",
+		imports:  "./proxy/...",
+	},
+	{
+		rule:     "the coordinator's parts do not know its event loop",
+		packages: "./coordinator/...",
+		imports:  "./coordinator",
+	},
+	{
+		rule:     "the upstream client knows only the coordinator's interface",
+		packages: "./upstream/...",
+		imports:  "./coordinator/... ./replicate/...",
+		allowed:  "./coordinator/api",
+	},
+	{
+		rule:     "gossip and the peer port know nothing of the log",
+		packages: "./replicate/gossip ./replicate/peer",
+		imports:  "github.com/hashicorp/raft ./replicate/...",
+	},
+	{
+		rule:     "file formats and parsers depend only on small libraries",
+		packages: "./backfill/rangefile ./cmd/offset-sidecar/ctl/offsetfile ./wire ./coordinator/api ./replicate/store/...",
+		imports:  "./...",
+		allowed:  "./internal/... ./replicate/store/...",
 	},
 }
 
