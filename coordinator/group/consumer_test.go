@@ -226,8 +226,11 @@ func (a arguments) beat() kmsg.Request {
 // classicAssignmentOf encodes an assignment such as "orders/0+1", optionally followed by ";DATA" for user data.
 func classicAssignmentOf(t testing.TB, text string) []byte {
 	text, data, has := strings.Cut(text, ";")
-	topic, partitions, _ := strings.Cut(text, "/")
-	a := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: topic, Partitions: partitionsOf(t, partitions)}}}
+	var a kmsg.ConsumerMemberAssignment
+	for assigned := range strings.SplitSeq(text, ",") {
+		topic, partitions, _ := strings.Cut(assigned, "/")
+		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: topic, Partitions: partitionsOf(t, partitions)})
+	}
 	if has {
 		a.UserData = []byte(data)
 	}

@@ -22,19 +22,22 @@ const (
 
 // Control is the state of a group's pauses and seeks. It is the value of the control record.
 type Control struct {
-	Pauses  Pauses `json:"pauses,omitempty"`
-	Streams bool   `json:"streams,omitempty"` // the paused group is a Kafka Streams application
-	Seeks   []Seek `json:"seeks,omitempty"`   // at most one per partition
+	Pauses Pauses `json:"pauses,omitempty"`
+	// KeepsOut means that the pause has removed all members. See [quirks.Framework.ChecksAssignment].
+	KeepsOut bool   `json:"streams,omitempty"`
+	Seeks    []Seek `json:"seeks,omitempty"` // at most one per partition
 	// Reassign is true until the members' assignments reflect which partitions are withheld.
 	Reassign       bool         `json:"reassign,omitempty"`
-	DeadlineMillis int32        `json:"deadline_ms,omitempty"` // of the last seek
-	Removed        []MemberName `json:"removed,omitempty"`     // members that missed that deadline
-	Removal        *Removal     `json:"removal,omitempty"`     // of the last pause or resume
+	DeadlineMillis int32        `json:"deadline_ms,omitempty"` // of the last seek; 0 if it has none
+	Removed        []MemberName `json:"removed,omitempty"`     // members that were late for that seek
+	Removal        *Removal     `json:"removal,omitempty"`     // of the last command
 	// AssignAfter is the earliest time at which the group assigns partitions again, or zero. See
-	// quirks.StreamsRejoinWait.
+	// quirks.RejoinWait.
 	AssignAfter time.Time `json:"assign_after,omitzero"`
 	// Holding lists the members that may still be reading a withheld partition. Only a Description has it.
 	Holding []MemberName `json:"holding,omitempty"`
+	// Replayed lists the rewinds that a commit below the old offset has confirmed. Only a Description has it.
+	Replayed []Partition `json:"replayed,omitempty"`
 }
 
 // control is the runtime state of a Control. Every change to the Control needs a call to markChanged or markProgress,
@@ -47,7 +50,8 @@ type control struct {
 
 	writeDue     controlWrite
 	revocation   revocation
-	removalSince time.Time // when the deadline of Removal began
+	removalSince time.Time       // when the deadline of Removal began
+	fenced       map[string]bool // the client ids of the members that removeAllMembers has removed
 }
 
 // install replaces the replicated state, and makes c the control of its group if it is not already.
@@ -69,7 +73,10 @@ func (c *control) uninstall(s *State) {
 }
 
 // withholds reports whether a seek or a pause keeps a partition from being assigned.
-func (c *control) withholds(p Partition) bool { return c.revokes(p) || c.Pauses.Has(p) }
+func (c *control) withholds(p Partition) bool { return c.revokes(p) || c.pauses(p) }
+
+// pauses reports whether a pause keeps a partition from being assigned.
+func (c *control) pauses(p Partition) bool { return c.Pauses.Has(p) && !c.isChangelog(p.Topic) }
 
 // isBusy reports whether the control waits for members. c may be nil.
 func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isRevoking()) }
@@ -103,8 +110,8 @@ func (c *control) finishReassignment(s *State) {
 	}
 }
 
-// delayAssignment keeps the group from assigning partitions while removed Streams members may still be reading them.
-func (c *control) delayAssignment(now time.Time) { c.AssignAfter = now.Add(quirks.StreamsRejoinWait) }
+// delayAssignment keeps the group from assigning partitions while removed members may still be reading them.
+func (c *control) delayAssignment(now time.Time) { c.AssignAfter = now.Add(quirks.RejoinWait) }
 
 func (c *control) delaysAssignment() bool { return !c.AssignAfter.IsZero() }
 
@@ -242,6 +249,12 @@ func (c *control) describe() *Control {
 	// Only the seeks are changed in place. The other lists are replaced or appended to, so they can be shared.
 	snapshot := c.Control
 	snapshot.Seeks = slices.Clone(c.Seeks)
+
+	for i := range c.Seeks {
+		if seek := &c.Seeks[i]; seek.isReplayed {
+			snapshot.Replayed = append(snapshot.Replayed, seek.partition())
+		}
+	}
 
 	for m := range c.group.machine().eachMember() {
 		if c.revocation.isHolder(m.id) || c.ownsAny(m.id, c.withholds) || c.keepsPaused(m.id) {

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
-// DefaultSeekDeadline is how long a member gets to respond to a seek before it is removed.
+// DefaultSeekDeadline is how long a stalled member gets to respond to a command before it is removed.
 const DefaultSeekDeadline = 15 * time.Second
 
 // outsideCommitWindow is for how long a non-member's commit suggests that consumers use assign().
@@ -59,10 +62,9 @@ type Command struct {
 	Action  Action    `json:"action"`
 	Targets []Target  `json:"targets"`
 	Until   time.Time `json:"until,omitzero"` // when a pause ends by itself
-	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0. It also lets a pause or resume remove any late
-	// member.
+	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0. It also lets the command remove any late member.
 	DeadlineMillis int32 `json:"deadline_ms,omitempty"`
-	// Stalled has the ids of the members that a pause or resume removes if they are late.
+	// Stalled has the ids of the members that the command removes if they are late.
 	Stalled []string `json:"stalled,omitempty"`
 	// Starts has the offsets that a pause stores in those of its partitions that are consumed, but have none.
 	Starts []Target `json:"starts,omitempty"`
@@ -127,7 +129,7 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	}
 
 	// The offsets come first, so that no failover keeps the pause without them.
-	e.storeStarts(id, cmd.Starts, planned.Pauses, topics)
+	c.storeStarts(e, cmd.Starts, planned.Pauses, topics)
 
 	c.install(s, planned)
 	if attempt == firstAttempt {
@@ -139,34 +141,23 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 
 // startCommand makes the members follow a command whose seeks or pauses have just been installed.
 func (c *control) startCommand(s *State, cmd *Command, attempt attempt) {
-	// An earlier attempt may have removed Streams members that are still reading. An empty group does not show whether
-	// it used Streams, so assume that it did.
+	// An earlier attempt may have removed members that are still reading. An empty group does not show whether it
+	// checked its assignment, so assume that it did.
 	mayHaveRemovedMembers := attempt == maybeInterrupted && c.group.machine().info().empty
-	mayBeStreams := isStreams(c.group.machine()) || mayHaveRemovedMembers
+	mayCheckAssignment := checksAssignment(c.group.machine()) || mayHaveRemovedMembers
 
-	if mayBeStreams && cmd.Action != ResumeAction {
-		c.removeStreamsMembers(s, cmd.Action)
+	if mayCheckAssignment && cmd.Action != ResumeAction {
+		c.removeAllMembers(s, cmd.Action)
 	}
 
 	if cmd.Action == SeekAction {
 		c.startSeek(s, cmd)
 	} else {
 		c.requestReassignment()
-		c.startRemoval(cmd.Removal(), s.now)
 	}
+	c.startRemoval(cmd.Removal(), s.now)
 	c.markChanged(s)
 	c.advance(s)
-}
-
-// removeStreamsMembers takes the partitions from a Kafka Streams group for a seek or pause. There is no gentler way:
-// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
-func (c *control) removeStreamsMembers(s *State, action Action) {
-	reason := streamsPauseReason
-	if action == SeekAction {
-		reason = streamsSeekReason
-	}
-	Editor{s}.RemoveMembers(c.group.id, reason)
-	c.delayAssignment(s.now)
 }
 
 // plan returns a copy of the Control with a command added, or why the command cannot be added.
@@ -179,7 +170,8 @@ func (c *control) plan(s *State, cmd *Command, topics Topics) (Control, *Problem
 
 func (c *control) planSeek(s *State, cmd *Command, topics Topics) (Control, *Problem) {
 	planned := c.Control
-	planned.Seeks = mergeSeeks(c.Seeks, s.newSeeks(c.group, cmd, topics))
+	added := slices.DeleteFunc(s.newSeeks(c.group, cmd, topics), func(seek Seek) bool { return c.isChangelog(seek.Topic) })
+	planned.Seeks = mergeSeeks(c.Seeks, added)
 
 	// If space is short, forget the seeks that are kept only to be reported.
 	if len(encodeJSON(planned.Seeks)) > maxSeekBytes {
@@ -199,17 +191,18 @@ func (c *control) planSeek(s *State, cmd *Command, topics Topics) (Control, *Pro
 
 func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) {
 	planned := c.Control
-	planned.Pauses = c.Pauses.with(cmd, s.now)
+	planned.Pauses = c.Pauses.With(cmd, s.now)
 
-	// A paused Streams group has no members to recognize it by, so the record remembers it until the last resume.
-	usesStreams := c.Streams || isStreams(c.group.machine())
-	planned.Streams = usesStreams && len(planned.Pauses) > 0
+	// Once its members are kept out, nothing shows what the group needs. So the record remembers it until the last resume.
+	needsWholePause := c.KeepsOut || checksAssignment(c.group.machine())
+	planned.KeepsOut = needsWholePause && len(planned.Pauses) > 0
 
 	namesTopic := slices.ContainsFunc(cmd.Targets, func(t Target) bool { return t.Topic != "" })
-	if planned.Streams && namesTopic {
+	if planned.KeepsOut && namesTopic {
 		return Control{}, &Problem{
-			Cause: "a Kafka Streams group can only be paused and resumed as a whole",
-			Hint:  "remove --topic",
+			Cause: fmt.Sprintf("a %s group can only be paused and resumed as a whole",
+				strings.Join(quirks.FrameworksThatCheckAssignments(), " or ")),
+			Hint: "remove --topic",
 		}
 	}
 
@@ -249,6 +242,8 @@ func (s *State) checkCommand(g *group, cmd *Command, attempt attempt) *Problem {
 				displayName(info.protocolType)),
 			Hint: "stop its members instead",
 		}
+	case frameworkOf(g).Refusal != "":
+		return &Problem{Cause: frameworkOf(g).Refusal, Hint: "stop its consumers instead, and check what they process next"}
 	case info.empty && attempt == firstAttempt && s.hasOutsideCommit(g):
 		// A later attempt is exempt, because it could mistake the offsets that the first one wrote for such a commit.
 		return &Problem{

@@ -3,17 +3,10 @@ package group
 import (
 	"slices"
 
-	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // This file has what seeks and pauses need to know about the members of a group, whichever its type.
-
-// isStreams reports whether any member of a group is a Kafka Streams client.
-func isStreams(m machine) bool {
-	g, isClassic := m.(*classicGroup)
-	return isClassic && g.protocolCounts[quirks.StreamsAssignor] > 0
-}
 
 // ownsAny reports whether a member's assignment, or what it has yet to revoke, has a partition that matches. This is
 // the coordinator's view: a classic member may still be following an earlier assignment.

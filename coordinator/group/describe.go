@@ -76,7 +76,10 @@ type Description struct {
 	AppliesStarts bool `json:"applies_starts,omitempty"`
 	// RecordsAuthor is false if the active sidecar is older, and ignores a command's [Author].
 	RecordsAuthor bool `json:"records_author,omitempty"`
-	// Stalled has the ids of the members that hang or keep crashing, if a pause or resume was only validated.
+	// KnowsFrameworks is false if the active sidecar is older. Of [quirks.Framework] it then knows only Kafka Streams,
+	// and its seeks remove any late member.
+	KnowsFrameworks bool `json:"knows_frameworks,omitempty"`
+	// Stalled has the ids of the members that hang or keep crashing, if a command was only validated.
 	Stalled []string `json:"stalled,omitempty"`
 
 	captured []capturedTopic

@@ -19,7 +19,7 @@
 // Our rules:
 //
 //	restarts and retries  restart, resume, silence, session, consumer_delivery
-//	seeks and pauses      control, control_{command,events,members,record}
+//	seeks and pauses      control, control_{command,events,frameworks,members,record}
 //	                      pause, pause_{removal,rules}, seek, seek_{guard,progress,revocation}
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
 //	ownership             edit, base, start, consumer_handover

@@ -10,9 +10,9 @@ const (
 	// LateForPauseReason is the reason given for a member that a pause or resume has removed.
 	LateForPauseReason = "it did not respond in time to a pause or resume"
 
-	lateForSeekReason  = "it did not revoke its partitions in time for a seek"
-	streamsSeekReason  = "an operator's seek removes the members of a Kafka Streams group"
-	streamsPauseReason = "an operator's pause removes the members of a Kafka Streams group"
+	lateForSeekReason = "it did not revoke its partitions in time for a seek"
+	allForSeekReason  = "an operator's seek removes the members of a Kafka Streams group"
+	allForPauseReason = "an operator's pause removes the members of a Kafka Streams group"
 )
 
 // leaveKind is why a member leaves its group, as far as any rule depends on that.
@@ -29,7 +29,7 @@ func leaveKindOf(reason *string) leaveKind {
 	switch stringOrEmpty(reason) {
 	case ExitReason:
 		return leaveAfterExit
-	case MigrationReason, LateForPauseReason, lateForSeekReason, streamsSeekReason, streamsPauseReason:
+	case MigrationReason, LateForPauseReason, lateForSeekReason, allForSeekReason, allForPauseReason:
 		return leaveForCommand
 	default:
 		return ordinaryLeave

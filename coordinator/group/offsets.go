@@ -279,6 +279,10 @@ func (s *State) validateCommit(req *kmsg.OffsetCommitRequest) int16 {
 			return errIllegalGeneration
 		}
 	}
+
+	if req.Generation < 0 && s.controls[req.Group].fencesCommit(&s.in.Client) {
+		return errUnknownMember
+	}
 	return g.machine().validateCommit(s, req.MemberID, req.InstanceID, req.Generation)
 }
 

@@ -13,10 +13,11 @@ import (
 
 // storeStarts gives each paused partition its start, unless it has an offset. Without a subscriber there is no position
 // to lose, and the offset would look like the commit of an assign() consumer (hasOutsideCommit).
-func (e Editor) storeStarts(id string, starts []Target, pauses Pauses, topics Topics) {
+func (c *control) storeStarts(e Editor, starts []Target, pauses Pauses, topics Topics) {
+	id := c.group.id
 	for _, start := range starts {
 		hasConsumers, isSubscribed := e.s.Subscribes(id, start.Topic)
-		if hasConsumers && isSubscribed && pauses.Has(start.partition()) {
+		if hasConsumers && isSubscribed && pauses.Has(start.partition()) && !c.isChangelog(start.Topic) {
 			e.StartAt(id, start.partition(), start.Offset, topics)
 		}
 	}
@@ -40,18 +41,20 @@ func (c *control) filterAssignments(s *State, g *classicGroup) {
 	}
 	c.finishReassignment(s)
 
-	// Only the assignments of consumers have a known format, and Kafka Streams exits if its own is changed.
-	if g.protocolTypeName() != consumerType || isStreams(g) {
+	// Only the assignments of consumers have a known format.
+	if g.protocolTypeName() != consumerType || checksAssignment(g) {
 		return
 	}
+
+	framework := quirks.FrameworkWithAssignor(g.protocolName())
 	for _, m := range g.members {
-		m.assignment = c.filterAssignment(m.assignment)
+		m.assignment = c.filterAssignment(m.assignment, &framework)
 	}
 }
 
 // filterAssignment returns a classic assignment without the withheld partitions, but with its version and user data.
 // It returns the leader's own bytes if it cannot decode them or has nothing to remove.
-func (c *control) filterAssignment(encoded []byte) []byte {
+func (c *control) filterAssignment(encoded []byte, framework *quirks.Framework) []byte {
 	assignment, ok := quirks.DecodeAssignment(encoded)
 	if !ok {
 		return encoded
@@ -74,6 +77,9 @@ func (c *control) filterAssignment(encoded []byte) []byte {
 		return encoded
 	}
 
+	if framework.IsCopartitioned {
+		kept = keepCommonPartitions(kept)
+	}
 	assignment.Topics = kept
 	return assignment.AppendTo(nil)
 }
@@ -90,21 +96,12 @@ func (c *control) filterTarget(g *consumerGroup, target []partitionID) []partiti
 // reading until it has seen its new assignment, and then joins again without the partition. Eager members never do.
 func (c *control) keepsPaused(member string) bool {
 	g, isClassic := c.group.machine().(*classicGroup)
-	return isClassic && IsCooperative(g.protocolName()) && reportsOwned(g.byID[member].protocols, c.Pauses.Has)
+	return isClassic && IsCooperative(g.protocolName()) && reportsOwned(g.byID[member].protocols, c.pauses)
 }
 
 // IsCooperative reports whether a classic assignor is cooperative, going by its name. With a custom one whose name
 // lacks "cooperative", a pause may be reported as complete just before the members have revoked the partitions.
 func IsCooperative(assignor string) bool { return strings.Contains(assignor, "cooperative") }
-
-// refusesJoin reports whether a join must be refused. Kafka Streams exits if its assignment is filtered, so its members
-// are kept out while the group has any pause. c may be nil.
-func (c *control) refusesJoin(j *joinRequest) bool {
-	if c == nil || len(c.Pauses) == 0 {
-		return false
-	}
-	return slices.ContainsFunc(j.protocols, func(p protocol) bool { return p.name == quirks.StreamsAssignor })
-}
 
 // ExportPauses returns a group's pauses as JSON, or "" if it has none.
 func (s *State) ExportPauses(id string) string {
@@ -114,7 +111,7 @@ func (s *State) ExportPauses(id string) string {
 	}
 
 	// As in encodeJSON, Marshal cannot fail.
-	text, _ := json.Marshal(Control{Pauses: c.Pauses, Streams: c.Streams})
+	text, _ := json.Marshal(Control{Pauses: c.Pauses, KeepsOut: c.KeepsOut})
 	return string(text)
 }
 
@@ -150,12 +147,12 @@ func (e Editor) ImportPauses(id, exported string) bool {
 
 	merged := c.Control
 	merged.Pauses = pauses
-	merged.Streams = c.Streams || imported.Streams
+	merged.KeepsOut = c.KeepsOut || imported.KeepsOut
 	c.install(s, merged)
 	c.requestReassignment()
 
-	if isStreams(c.group.machine()) {
-		c.removeStreamsMembers(s, PauseAction)
+	if checksAssignment(c.group.machine()) {
+		c.removeAllMembers(s, PauseAction)
 	}
 	c.markChanged(s)
 	c.advance(s)

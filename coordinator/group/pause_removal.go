@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// A pause or resume rebalances the group. A member that hangs would hold that up for its rebalance timeout, while eager
+// A seek, pause or resume rebalances the group. A member that hangs would hold that up for its rebalance timeout, while eager
 // members read nothing. But removing a member that is only slow would fail the commit of its batch. So a late member is
 // removed only if the command names it as stalled, or has a deadline for all members.
 //
-// Healthy members learn of the rebalance only after the stalled ones have rejoined or been removed. Otherwise even a
-// cooperative member would stop, because its next commit waits behind its JoinGroup.
+// In a pause or resume, healthy members learn of the rebalance only after the stalled ones have rejoined or been
+// removed. Otherwise even a cooperative member would stop, because its next commit waits behind its JoinGroup.
 
-// Removal selects which members a pause or resume may remove. It lasts until the members have followed the command.
+// Removal selects which members a command may remove. It lasts until the members have followed the command.
 type Removal struct {
 	Stalled        []string `json:"stalled,omitempty"`     // member ids
 	DeadlineMillis int32    `json:"deadline_ms,omitempty"` // if set, any member may be removed
 }
 
-// Removal returns which members a pause or resume may remove, or nil if it may remove none.
+// Removal returns which members the command may remove, or nil if it may remove none.
 func (cmd *Command) Removal() *Removal {
 	if len(cmd.Stalled) == 0 && cmd.DeadlineMillis == 0 {
 		return nil
@@ -43,14 +43,14 @@ func (c *control) startRemoval(removal *Removal, now time.Time) {
 	c.removalSince = now
 }
 
-// removeLateForPause removes the members that are late for a pause or resume. It ends the Removal once the command has
-// been followed, so that it does not apply to later rebalances.
+// removeLateForPause removes the members that are late for a pause or resume. It ends the Removal once every command
+// has been followed, so that it does not apply to later rebalances.
 func (c *control) removeLateForPause(s *State) {
 	if c.Removal == nil {
 		return
 	}
 
-	if c.pausesAreFollowed() {
+	if c.pausesAreFollowed() && !c.isRevoking() {
 		c.Removal = nil
 		c.markChanged(s)
 		return
@@ -71,7 +71,7 @@ func (c *control) spares(g *classicGroup, member string) bool {
 		return false
 	}
 	hasDeadline := c.Removal.Covers(member) || c.isRevoking()
-	if hasDeadline || c.ownsAny(member, c.Pauses.Has) {
+	if hasDeadline || c.ownsAny(member, c.pauses) {
 		return false
 	}
 
@@ -95,7 +95,7 @@ func (c *control) pausesAreFollowed() bool {
 	}
 
 	for m := range c.group.machine().eachMember() {
-		if c.ownsAny(m.id, c.Pauses.Has) || c.keepsPaused(m.id) {
+		if c.ownsAny(m.id, c.pauses) || c.keepsPaused(m.id) {
 			return false
 		}
 	}
@@ -107,7 +107,7 @@ func (c *control) pausesAreFollowed() bool {
 func (c *control) isLateForPause(s *State, member string) bool {
 	g, isClassic := c.group.machine().(*classicGroup)
 	if !isClassic {
-		return c.ownsAny(member, c.Pauses.Has)
+		return c.ownsAny(member, c.pauses)
 	}
 	if g.timeInState(s) < c.Removal.Deadline() {
 		return false

@@ -54,8 +54,8 @@ func (all Pauses) Of(p Partition) *Pause {
 // Has reports whether a partition is paused.
 func (all Pauses) Has(p Partition) bool { return all.Of(p) != nil }
 
-// with returns the rules after a pause or resume command.
-func (all Pauses) with(cmd *Command, now time.Time) Pauses {
+// With returns the rules after a pause or resume command.
+func (all Pauses) With(cmd *Command, now time.Time) Pauses {
 	rules := slices.Clone(all)
 	for _, target := range cmd.Targets {
 		rules = rules.add(Pause{

@@ -39,7 +39,7 @@ import (
 //	restart [sidecar=NAME]                      make the sidecar of connections CLIENT.ANY@NAME start now
 //	configure G NAME=VALUE…                     override group settings; a name without a value removes its override
 //	seek G orders/0:5… [id=X]                   run a command, and print the group's pauses and seeks
-//	pause, resume G [orders[/0]]… [for=D]       likewise; stalled=MEMBER or deadline=D lets it remove late members
+//	pause, resume G [orders[/0]]… [for=D]       likewise; stalled=MEMBER or deadline=D lets any remove late members
 //	pause G start=orders/0:5…                   likewise, with offsets for the partitions that have none
 //	control G, events G                         print its pauses and seeks, or its events
 //	quiet                                       stop printing records

@@ -41,7 +41,13 @@ func (c *control) revokes(p Partition) bool {
 	return seek != nil && seek.Phase == Withheld
 }
 
-// seekDeadline returns how long a member may keep a seek waiting.
+// SeekRemoves reports whether a member is removed if it keeps a seek waiting. A seek's own deadline applies to all
+// members, and outlasts the Removal if a pause replaces that.
+func (c *Control) SeekRemoves(member string) bool {
+	return c.DeadlineMillis > 0 || c.Removal.Covers(member)
+}
+
+// seekDeadline returns how long such a member may keep a seek waiting.
 func (c *control) seekDeadline() time.Duration {
 	return cmp.Or(duration(c.DeadlineMillis), DefaultSeekDeadline)
 }
@@ -157,7 +163,8 @@ func (c *control) endJoinPhase(s *State, g *classicGroup) {
 		return
 	}
 
-	// A holder that rejoins promptly but never gives up the partition would make the group rebalance forever.
+	// A holder that rejoins promptly but never gives up the partition would make the group rebalance forever. It is
+	// removed even if it has not stalled: it waits in its join, so it has no batch to lose.
 	c.revocation.countRound()
 	removesHolders := c.revocation.rounds >= maxRevocationRounds && c.revocation.isOverdue(s.now, c.seekDeadline())
 
@@ -264,13 +271,15 @@ func (s *State) storeOffset(id string, p Partition, topic incarnation, offset in
 	s.put(s.partitionOf(id), appendOffsetKey(nil, id, p.Topic, p.Index), commit.encode())
 }
 
-// removeLateForSeek removes the members that have kept a seek waiting for its whole deadline.
+// removeLateForSeek removes the members that have kept a seek waiting for its whole deadline, if it may remove them.
 func (c *control) removeLateForSeek(s *State) {
 	if !c.isRevoking() || !c.revocation.isOverdue(s.now, c.seekDeadline()) {
 		return
 	}
 
-	removed := c.removeMembers(s, lateForSeekReason, func(member string) bool { return c.isLateForSeek(s, member) })
+	removed := c.removeMembers(s, lateForSeekReason, func(member string) bool {
+		return c.SeekRemoves(member) && c.isLateForSeek(s, member)
+	})
 	for _, who := range removed {
 		c.noteRemoved(s, who)
 	}

@@ -41,10 +41,12 @@ type Seek struct {
 	// Reader is a checksum of the id of the member that has last fetched the offset, while the guard lasts.
 	Reader uint32 `json:"reader,omitempty"`
 
-	// The remaining fields are not replicated. Losing them in a failover only makes the guard more cautious.
+	// The remaining fields are not replicated. Losing them in a failover only makes the guard and the report
+	// more cautious.
 	droppingSince    time.Time // when the owner first committed without having fetched the offset
 	trust            readerTrust
 	deferredMetadata string
+	isReplayed       bool // a reader has committed an offset between those of a rewind
 }
 
 // newSeeks returns a Withheld seek for each target of a command.
@@ -149,6 +151,7 @@ func (seek *Seek) admitAfterFetch(now time.Time, offset int64, metadata string) 
 		seek.trust.noteDoubtfulCommit(offset)
 	} else {
 		seek.trust.noteFreshCommit()
+		seek.isReplayed = isBackward
 	}
 
 	if seek.isGuarded(now) && !seek.trust.isEarned {

@@ -46,10 +46,10 @@ func TestRepeatedSeekWaitsForRemovedStreamsMembers(t *testing.T) {
 	if _, err := s.run("seek", args); err != nil {
 		t.Fatal(err)
 	}
-	if wait := s.state.controls["g"].assignmentDelay(s.state); wait != quirks.StreamsRejoinWait || !s.state.Info("g").Controlled {
+	if wait := s.state.controls["g"].assignmentDelay(s.state); wait != quirks.RejoinWait || !s.state.Info("g").Controlled {
 		t.Errorf("the group waits %v, and is controlled: %v", wait, s.state.Info("g").Controlled)
 	}
-	if s.advance(quirks.StreamsRejoinWait, func(Effects) {}); s.state.Info("g").Controlled {
+	if s.advance(quirks.RejoinWait, func(Effects) {}); s.state.Info("g").Controlled {
 		t.Error("the group is still controlled after the wait")
 	}
 }
@@ -69,7 +69,7 @@ func TestRemovedStreamsMembersAreAwaitedAndDoNotCountAsDepartures(t *testing.T) 
 			t.Fatal(err)
 		}
 
-		if wait := s.state.controls["g"].assignmentDelay(s.state); wait != quirks.StreamsRejoinWait {
+		if wait := s.state.controls["g"].assignmentDelay(s.state); wait != quirks.RejoinWait {
 			t.Errorf("%s: the group waits %v", line, wait)
 		}
 		if departures := s.state.TakeDepartures("g"); len(departures) > 0 {
@@ -307,6 +307,9 @@ func (s *scriptRunner) showControl(out *strings.Builder, id string) {
 		fmt.Fprintf(out, "%s/%d from %d to %d: %s, stored %d", seek.Topic, seek.Partition, seek.From, seek.Offset, seek.Phase, o.Offset)
 		if seek.Deferred != 0 {
 			fmt.Fprintf(out, ", deferred %d", seek.Deferred)
+		}
+		if slices.Contains(c.Replayed, seek.partition()) {
+			fmt.Fprint(out, ", replayed")
 		}
 		fmt.Fprintln(out)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -199,6 +200,9 @@ func (e *evaluator) observe(topic *tracing.GroupTopic, series *tracing.GroupPart
 	previous := e.takePrevious(name)
 	isPaused := e.group.Pauses.Has(group.Partition{Topic: name.Topic, Index: name.Partition})
 	if series.Offset < 0 && !isPaused && e.isIgnored(topic, previous) {
+		return
+	}
+	if quirks.IsChangelog(e.group.Protocol, e.group.ID, topic.Name) {
 		return
 	}
 

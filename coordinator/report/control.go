@@ -115,7 +115,7 @@ func (r *Report) removedByOperator(c *group.Cause, m *group.MemberName) bool {
 		return late.ID == m.ID
 	})
 
-	// A command removes the members of a Kafka Streams group at once.
+	// A command removes the members of some frameworks at once.
 	leftWithCommand := slices.ContainsFunc(r.Events, func(command group.Event) bool {
 		return command.At.Equal(c.At.Truncate(time.Millisecond))
 	})
@@ -187,12 +187,14 @@ func (r *Report) checkSeeks(p *problems) {
 		if len(r.Control.Holding) > 0 {
 			waitsFor = memberNames(r.Control.Holding) + " to revoke the partitions"
 		}
-		deadline := group.DefaultSeekDeadline
-		if r.Control.DeadlineMillis > 0 {
-			deadline = millis(r.Control.DeadlineMillis)
+		waiting := fmt.Sprintf("A seek of %s has been waiting %s for %s.",
+			seekNames(seeks), r.formatSince(time.UnixMilli(seeks[0].Since)), waitsFor)
+		if deadline := r.Control.DeadlineMillis; deadline > 0 {
+			p.add(fmt.Sprintf("%s Members that do not respond within %v are removed.", waiting, millis(deadline)))
+		} else {
+			add := p.add(waiting + " It removes only members that were known to hang when it began.")
+			add("if a member hangs, restart it, or repeat the seek with --release-timeout %v", group.DefaultSeekDeadline)
 		}
-		p.add(fmt.Sprintf("A seek of %s has been waiting %s for %s. Members that do not respond within %v are removed.",
-			seekNames(seeks), r.formatSince(time.UnixMilli(seeks[0].Since)), waitsFor, deadline))
 	}
 	if seeks := r.seeksIn(group.Ignored); len(seeks) > 0 {
 		who := r.ownerName(seeks[0])

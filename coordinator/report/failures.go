@@ -286,7 +286,7 @@ func (r *Report) adviseOnBadRecord(suspects []*group.OffsetDescription, add advi
 	if r.followsLiveSeeks() {
 		stop, live = "", " --live"
 	}
-	if r.followsLiveSeeks() && r.Protocol != quirks.StreamsAssignor {
+	if r.followsLiveSeeks() && !quirks.FrameworkWithAssignor(r.Protocol).ChecksAssignment {
 		add("pause its partition, which loses nothing; if its consumer hangs, restart it meanwhile: "+
 			"'%s --topic %s --execute %s'", r.groupsCommand("pause"), topic, id)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -136,6 +137,7 @@ func (r *Report) Complete(ctx context.Context, upstream api.Upstream, topics Top
 	if upstream != nil && (r.describesUpstream() || len(r.PendingPartitions) > 0 || r.Reason == ReasonTransactions) {
 		r.addUpstreamDetails(ctx, upstream)
 	}
+	r.dropChangelogOffsets()
 	r.addMissingSubscriptions(ctx, topics)
 	r.addMissing(results.MissingTopics())
 	r.addScan(results, metrics.Groups())
@@ -149,6 +151,14 @@ func (r *Report) addScan(results *lag.Results, groups *tracing.Groups) {
 		r.AddStalls(results)
 		r.Activity = groupMetrics.Activity
 	}
+}
+
+// dropChangelogOffsets leaves out offsets that the group's framework never reads or advances. A pause of 0.7.0 stored
+// them.
+func (r *Report) dropChangelogOffsets() {
+	r.Offsets = slices.DeleteFunc(r.Offsets, func(o group.OffsetDescription) bool {
+		return quirks.IsChangelog(r.Protocol, r.Group, o.Topic)
+	})
 }
 
 // AddStalls adds the stuck offsets, the stalls and the failed starts from the last scan.

@@ -1,6 +1,8 @@
 // Package quirks holds the workarounds for particular Kafka clients. "Seen in" names the version that the sidecar is
 // tested with; others may need the workaround too.
 //
+// Frameworks that need more from a pause or a live seek than their client does are rows of the table in frameworks.go.
+//
 // The following workarounds depend on their caller's state, so they are implemented and explained there.
 //
 // librdkafka, seen in 2.16 unless noted:
@@ -47,5 +49,5 @@
 //	group.classifyCommit               kafka-go 0.4.51 and aiokafka 0.14 commit for partitions that they have lost
 //	group/seek_revocation.go           kafka-python 3.0 may discard a SyncGroup response
 //	group.Assignment                   kafka-python 3.0 lists topics without partitions
-//	lag.evaluate                       faust-streaming 0.15 commits no offsets for its changelogs
+//	group.fencesCommit                 aiokafka 0.14 commits without a generation after it was removed
 package quirks

@@ -97,15 +97,12 @@ func ForcesRebalance(reason string) bool {
 	return strings.Contains(reason, "enforced by user") || strings.Contains(reason, "ForceRebalance")
 }
 
-// Kafka Streams exits if its assignment is filtered, so a seek or pause removes its members instead. Seen in 4.3.
-// Test: TestKafkaStreamsFollowsSeekAndWholePause.
-const (
-	// StreamsAssignor is the protocol name in its joins.
-	StreamsAssignor = "stream"
-	// StreamsRejoinWait is how long the group then assigns no partitions. A removed member keeps reading until its next
-	// heartbeat, by default within 3 s.
-	StreamsRejoinWait = 4 * time.Second
-)
+// StreamsAssignor is the protocol name in the joins of Kafka Streams. Seen in 4.3.
+const StreamsAssignor = "stream"
+
+// RejoinWait is how long a group assigns no partitions after a command has removed all its members (see
+// [Framework.ChecksAssignment]). A removed member keeps reading until its next heartbeat, by default within 3 s.
+const RejoinWait = 4 * time.Second
 
 // IsStreamsClient reports whether a client id is that of Kafka Streams, whose members exit without leaving in order to
 // keep their place. Seen in 4.3. Test: TestStreamsIsRecognizedByClientID.

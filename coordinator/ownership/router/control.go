@@ -65,8 +65,11 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 		return
 	}
 
-	plansPause := req.ValidateOnly && cmd != nil && cmd.Action != group.SeekAction
-	rt.respondToControl(r, reply, &described, plansPause)
+	var planned *group.Command
+	if req.ValidateOnly {
+		planned = cmd
+	}
+	rt.respondToControl(r, reply, &described, planned)
 }
 
 // runCommand checks the command in req, and applies it unless req is a dry run.
@@ -111,14 +114,16 @@ func controlErrorCode(err error) int16 {
 	}
 }
 
-// respondToControl completes a group's description, and sends it in the reply. The plan of a pause or resume also needs
-// the stalled members.
-func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, described *group.Description, plansPause bool) {
+// respondToControl completes a group's description, and sends it in the reply. The plan of a command also needs the
+// stalled members. planned is nil for any other request.
+func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, described *group.Description,
+	planned *group.Command) {
 	id := described.Group
 	result := &reply.Response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
 	described.AppliesRemoval = true
 	described.AppliesStarts = true
 	described.RecordsAuthor = true
+	described.KnowsFrameworks = true
 
 	// The offsets and pauses are copied upstream without delay, and the description shows how far that has got.
 	rt.loop.Update(func(now time.Time, m *ownership.Machine) {
@@ -130,8 +135,8 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	})
 
 	var findStalled func() []string
-	if plansPause {
-		findStalled = rt.loop.Diagnose(id)
+	if planned != nil {
+		findStalled = rt.loop.Diagnose(id, planned)
 	}
 
 	// The rest takes time for a large group, so it runs outside the event loop.

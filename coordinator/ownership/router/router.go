@@ -49,8 +49,9 @@ type Loop interface {
 	Fail(r *queue.Request, code int16)
 	// Refused records a rejected request for the log and reports.
 	Refused(group.Rejection)
-	// Diagnose takes a snapshot of a group. The result finds its stalled members, and may run outside the event loop.
-	Diagnose(id string) (findStalled func() []string)
+	// Diagnose takes a snapshot of a group. The result finds the members that count as stalled for a command, and may
+	// run outside the event loop.
+	Diagnose(id string, cmd *group.Command) (findStalled func() []string)
 }
 
 // Config configures a Router.
