@@ -128,7 +128,7 @@ func TestLiveSeekMovesRunningConsumer(t *testing.T) {
 			`g +t +1 +10 +7 +worker-7 .* replay 3\n`, "12 records to replay and 0 to skip",
 			"1 of 1 member", "add --execute")
 		out := g.expect("seek g --topic t:1 --to 4 --live --execute", exit.OK,
-			"(?s)t-1 revoked and written.*t-1 fetched.*t-1 committed", "1 of 1 partition followed", "up to a minute")
+			"(?s)t-1 revoked and written.*t-1 fetched.*t-1 committed", "unconfirmed in 1 partition", "up to a minute")
 		g.awaitReads([4]int{10, 16, 10, 10})
 
 		_, undo, _ := strings.Cut(out, "To undo: offset-sidecar groups ")
@@ -138,7 +138,7 @@ func TestLiveSeekMovesRunningConsumer(t *testing.T) {
 
 		// Group idle is unknown to the sidecars, so its offset is simply committed.
 		file := cmdtest.File(t, "offsets.csv", "g,t,0,8\ng,t,2,10\nidle,t,0,3\n")
-		g.expect("import "+file+" --live --execute", exit.OK, "1 offset changed and verified", "1 of 2 partitions followed")
+		g.expect("import "+file+" --live --execute", exit.OK, "1 offset changed and verified", "unconfirmed in 1 partition")
 		g.awaitReads([4]int{12, 16, 10, 10})
 
 		cmdtest.FillTopic(t, g.upstream, "u")

@@ -25,6 +25,9 @@
 // pause (pause.go) or a live seek (live.go), which replaces steps 2 and 3. It then only watches whether the members
 // follow (follow.go, partitionseek.go), so interrupting it cancels nothing.
 //
+// Both commands fit themselves to the group's framework (frameworks.go), remove only stalled members unless told
+// otherwise (removal.go), and report members that do not survive the change (memberwatch.go).
+//
 // # Range files
 //
 // A seek can save what it skips (save.go). 'groups range' (range.go) finds the offsets of a window, by the records'

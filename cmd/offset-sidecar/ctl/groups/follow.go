@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -21,9 +20,6 @@ const (
 
 	// maxEmptyTail is the most offsets that are searched for a record. A longer tail is assumed to have one.
 	maxEmptyTail = 100
-
-	// rejoinGrace is how long a seek waits for a topic's last subscriber to come back, as one that crash-loops does.
-	rejoinGrace = 30 * time.Second
 )
 
 // liveSeek is the seek of one running group. It is sent with start, followed with refresh, and ended with stopWaiting.
@@ -33,6 +29,9 @@ type liveSeek struct {
 	partitions []*partitionSeek
 	// widest has the changes from the lowest offsets at which the group could continue without this seek.
 	widest []change
+	// stalled has the names of the members in cmd.Stalled.
+	stalled []group.MemberName
+	members *memberWatch
 
 	// state is the last one received. It is outdated if lastPollFailed is set.
 	state          *group.Description
@@ -41,7 +40,11 @@ type liveSeek struct {
 	subscribedAt map[string]time.Time
 	// replayingSince is when each member, by id, was first seen to replay records after this seek.
 	replayingSince map[string]time.Time
-	logCheckedAt   time.Time
+	// replayed has the partitions in which a commit has confirmed a rewind.
+	replayed     map[group.Partition]bool
+	logCheckedAt time.Time
+	// hintAt is from when the members that keep the seek waiting are worth a hint.
+	hintAt time.Time
 	// deadline is the end of --wait.
 	deadline time.Time
 
@@ -50,11 +53,13 @@ type liveSeek struct {
 }
 
 // newLiveSeek returns a seek that has not been sent yet, given the group's state and offsets.
-func newLiveSeek(
-	c *subcommand.Invocation, id string, cmd group.Command, state *group.Description, committed kadm.OffsetResponses,
-) *liveSeek {
-	s := &liveSeek{progress: newProgress(c, id), cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
+func newLiveSeek(output progress, cmd group.Command, state *group.Description, committed kadm.OffsetResponses) *liveSeek {
+	s := &liveSeek{progress: output, cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
 	s.replayingSince = map[string]time.Time{}
+	s.replayed = map[group.Partition]bool{}
+	s.stalled = addStalled(&s.cmd, state)
+	s.members = newMemberWatch(state, &s.cmd)
+
 	earlierSeeks := seeksByPartition(state)
 	for _, target := range cmd.Targets {
 		partition := partitionOf(target)
@@ -68,7 +73,7 @@ func newLiveSeek(
 		s.partitions = append(s.partitions, seek)
 
 		// A deferred commit may be stale, and a rewind that is not written yet is replaced by this seek.
-		widest := seek.asChange(id)
+		widest := seek.asChange(s.group)
 		widest.oldOffset = offsetIn(committed, target.Topic, target.Partition)
 		if earlier := earlierSeeks[partition]; earlier.Phase == group.Withheld {
 			widest.oldOffset = min(widest.oldOffset, earlier.Offset)
@@ -96,9 +101,26 @@ func (s *liveSeek) pending() []*partitionSeek {
 	return slices.DeleteFunc(slices.Clone(s.partitions), hasEnded)
 }
 
-func (s *liveSeek) isPending() bool { return len(s.pending()) > 0 }
+// withheld returns the targets of the pending partitions that the members have yet to revoke.
+func (s *liveSeek) withheld() (targets []group.Target) {
+	for _, p := range s.pending() {
+		if p.Phase == group.Withheld {
+			targets = append(targets, p.Target)
+		}
+	}
+	return targets
+}
+
+// isOpen reports whether the command still waits for a partition or a member.
+func (s *liveSeek) isOpen() bool { return len(s.pending()) > 0 || !s.members.isSettled() }
 
 func (s *liveSeek) isPaused(p *partitionSeek) bool { return s.state.Control.Pauses.Has(p.id()) }
+
+// isUnconfirmed reports whether a rewind was followed only by commits at or past the old offset. A consumer that has
+// caught up sends those, but so does one that keeps its own offsets.
+func (s *liveSeek) isUnconfirmed(p *partitionSeek) bool {
+	return p.Phase == group.Committed && p.Offset < p.From && !s.replayed[p.id()]
+}
 
 // changes returns the seek as one change for each partition, whatever its outcome.
 func (s *liveSeek) changes() (all []change) {
@@ -111,6 +133,7 @@ func (s *liveSeek) changes() (all []change) {
 // start sends the command, and takes in the first report.
 func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.Time) error {
 	s.deadline = deadline
+	s.hintAt = time.Now().Add(removalHintAfter)
 	beforeSending := undoPoint()
 	state, err := s.send(ctx, kafka, deadline)
 	if err != nil {
@@ -156,6 +179,7 @@ func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
 		for _, p := range s.pending() {
 			p.fail(lastingErr.Error())
 		}
+		s.members.stop()
 	}
 	if s.lastPollFailed {
 		return
@@ -173,6 +197,7 @@ func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
 // taken another step.
 func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 	s.state = state
+	s.members.observe(state)
 	s.noteReplays()
 	if removed := state.Control.Removed; len(removed) > 0 {
 		s.announce("removed", fmt.Sprintf("removed %s, which did not respond within --release-timeout; "+
@@ -203,10 +228,21 @@ func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 			s.announce("phase", phrase.ShortList(names, " and ")+" "+step.text)
 		}
 	}
-	if slices.ContainsFunc(s.pending(), func(p *partitionSeek) bool { return p.Phase == group.Withheld }) {
-		s.announceBlockers(state)
-	}
+	s.announceWait()
 	return len(takenBy) > 0
+}
+
+// announceWait prints which members the command waits for, if any.
+func (s *liveSeek) announceWait() {
+	if len(s.withheld()) > 0 {
+		s.announceBlockers(s.state)
+	}
+	if time.Now().After(s.hintAt) {
+		s.announce("hint", s.removalHint())
+	}
+	if len(s.pending()) == 0 {
+		s.announceMissing(s.members)
+	}
 }
 
 // judge ends the seek in a partition if the group's state decides it. grace is how long to wait for a subscriber.
@@ -302,6 +338,8 @@ func (k *kafkaClient) isTailEmpty(ctx context.Context, t group.Target, end int64
 
 // stopWaiting ends the seek in the pending partitions, after --wait or an interruption. The sidecars continue it.
 func (s *liveSeek) stopWaiting(ctx context.Context) {
+	s.announce("hint", s.removalHint())
+
 	isInterrupted := ctx.Err() != nil
 	for _, p := range s.pending() {
 		if isInterrupted {
@@ -326,8 +364,8 @@ func (s *liveSeek) whyPending(p *partitionSeek) string {
 	case s.lastPollFailed:
 		return "the sidecars stopped responding; they continue the seek when they are back"
 	case p.Phase == group.Fetched:
-		return p.ownerName() + " has fetched the offset but not committed since; " +
-			"restart it if it is blocked, or ignore this if it commits rarely"
+		return p.ownerName() + " has fetched the offset but not committed from there; " +
+			"restart it if it is blocked. It may also commit rarely, or keep its offsets elsewhere"
 	case len(waiting) > 0:
 		return "the group still waits for " + memberNames(waiting) + "; restart any that is blocked. The seek continues"
 	case p.Phase == group.Written && ownerOf(s.state, p.id()) != nil:
@@ -339,10 +377,15 @@ func (s *liveSeek) whyPending(p *partitionSeek) string {
 
 // collectOutcomes adds the partitions that have failed to skips, and reports whether any has succeeded.
 func (s *liveSeek) collectOutcomes(skips *skipped) (anySucceeded bool) {
+	hasLostAll := s.members.hasLostAll()
+	if hasLostAll {
+		skips.add(phrase.Group(s.group), s.members.lostAllError())
+	}
+
 	for _, p := range s.partitions {
 		switch p.outcome {
 		case seekSucceeded:
-			anySucceeded = true
+			anySucceeded = anySucceeded || !hasLostAll || p.Phase == group.Committed
 		case seekFailed:
 			skips.addPartition(p.asChange(s.group).position, "%s", p.explanation)
 		}

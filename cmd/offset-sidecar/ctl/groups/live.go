@@ -18,12 +18,6 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The range of --release-timeout. The maximum leaves time to finish, because the sidecars abandon a seek after an hour.
-const (
-	minRevokeTimeout = time.Second
-	maxRevokeTimeout = 30 * time.Minute
-)
-
 // liveFlags replace waitFlag in the subcommands that can change a running group.
 func liveFlags() []cli.Flag {
 	return []cli.Flag{
@@ -32,8 +26,8 @@ func liveFlags() []cli.Flag {
 			Usage: "change the offsets while the group's consumers keep running, and wait until they have followed",
 		},
 		&cli.DurationFlag{
-			Name: "release-timeout", Value: group.DefaultSeekDeadline,
-			Usage: "with --live, remove members that have not revoked their partitions after `TIME`",
+			Name: "release-timeout", DefaultText: releaseTimeoutDefault,
+			Usage: "with --live, remove any member that keeps the command waiting for `TIME`",
 		},
 		&cli.DurationFlag{
 			Name: "wait", DefaultText: "2m with --live, otherwise 0s",
@@ -48,13 +42,6 @@ func checkLiveFlags(c *subcommand.Invocation) error {
 		return c.UsageError("--release-timeout requires --live")
 	}
 	return checkReleaseTimeout(c)
-}
-
-func checkReleaseTimeout(c *subcommand.Invocation) error {
-	if timeout := c.Duration("release-timeout"); timeout < minRevokeTimeout || timeout > maxRevokeTimeout {
-		return exit.UsageError(fmt.Errorf("--release-timeout %v: must be between 1s and 30m", timeout))
-	}
-	return nil
 }
 
 // applyLive is applyPositions with --live. The positions must be valid.
@@ -154,7 +141,7 @@ func planLiveSeek(
 		ID:             rand.Text(),
 		Action:         group.SeekAction,
 		Targets:        targets,
-		DeadlineMillis: int32(c.Duration("release-timeout").Milliseconds()),
+		DeadlineMillis: releaseTimeoutMillis(c),
 	}
 	state, err := kafka.validate(ctx, id, &cmd)
 	if errors.Is(err, kerr.InvalidRequest) {
@@ -165,11 +152,15 @@ func planLiveSeek(
 	}
 	audit.WarnUnlessRecorded(c, state)
 
+	output := newProgress(c, id)
+	if err := output.fitSeekToFramework(ctx, kafka, state, &cmd); err != nil {
+		return nil, err
+	}
 	committed, err := kafka.CommittedOffsets(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	return newLiveSeek(c, id, cmd, state, committed), nil
+	return newLiveSeek(output, cmd, state, committed), nil
 }
 
 // runLiveSeeks executes the seeks, follows them to their end and reports the result. succeeded means that the command
@@ -229,14 +220,14 @@ func startLiveSeeks(
 	return started, othersMayHaveStarted
 }
 
-// followLiveSeeks polls the seeks until all have ended, the deadline has passed, or the command is interrupted.
+// followLiveSeeks polls the seeks until none is open, the deadline has passed, or the command is interrupted.
 func followLiveSeeks(ctx context.Context, kafka *kafkaClient, seeks []*liveSeek, deadline time.Time) {
-	for slices.ContainsFunc(seeks, (*liveSeek).isPending) && time.Now().Before(deadline) {
+	for slices.ContainsFunc(seeks, (*liveSeek).isOpen) && time.Now().Before(deadline) {
 		if !nextPoll(ctx) {
 			return
 		}
 		for _, s := range seeks {
-			if s.isPending() {
+			if s.isOpen() {
 				s.refresh(ctx, kafka)
 			}
 		}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
 // printPlan prints the members that the seek affects, and the records that it replays or skips.
@@ -35,18 +34,18 @@ func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 			"warning: this replaces a recent seek, so FROM may not be where the consumers are\n")
 	}
 
+	s.warnAboutFramework(s.state, group.SeekAction)
 	isAssigned := slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.owner != nil })
 	switch {
 	case len(s.state.Members) == 0:
 		phrase.Fprintf(out, "The group has no members.\n")
-	case s.state.Protocol == quirks.StreamsAssignor:
-		phrase.Fprintf(s.invocation.Stderr, "warning: %s is a Kafka Streams group: "+
-			"all its members are removed and rejoin, and its state stores are not rewound\n", phrase.Group(s.group))
+	case frameworkOf(s.state).ChecksAssignment:
+		// The warning has said that all members are removed.
 	case !isAssigned && s.state.State == "Stable":
 		phrase.Fprintf(out, "None of these partitions is assigned at present.\n")
 	default:
 		printImpact(out, s.state, s.cmd.Targets)
-		printDeadline(out, "Any member", s.cmd.Action, s.invocation.Duration("release-timeout"))
+		s.printRemoval(s.state, &s.cmd, s.stalled)
 	}
 }
 
@@ -76,14 +75,17 @@ func (s *liveSeek) printTable(heading string, text func(*partitionSeek) string) 
 func (s *liveSeek) printResult() {
 	out := s.invocation.Stdout
 	fmt.Fprintln(out)
-	s.printTable("RESULT", (*partitionSeek).resultText)
+	s.printMissing(s.members)
+	s.printTable("RESULT", s.resultText)
 
 	// Only a commit shows that a consumer has followed. The client of a hung application can still rejoin and fetch.
-	var failed, followed, queued, paused, unread int
+	var failed, unconfirmed, followed, queued, paused, unread int
 	for _, p := range s.partitions {
 		switch {
 		case p.outcome == seekFailed:
 			failed++
+		case s.isUnconfirmed(p):
+			unconfirmed++
 		case p.Phase == group.Committed:
 			followed++
 		case p.isQueued:
@@ -97,6 +99,11 @@ func (s *liveSeek) printResult() {
 
 	if followed > 0 || failed > 0 {
 		phrase.Fprintf(out, "%d of %s followed.\n", followed, phrase.Quantity(len(s.partitions), "partition"))
+	}
+	if unconfirmed > 0 {
+		phrase.Fprintf(out, "The rewind is unconfirmed in %s, where the first commit was already at or past the old "+
+			"offset. The consumer has either caught up, or keeps its own offsets and has replayed nothing.\n",
+			phrase.Quantity(unconfirmed, "partition"))
 	}
 	if queued > 0 {
 		phrase.Fprintf(out, "The replay is queued in %s, because a consumer may finish one before it starts the next.\n",
@@ -113,6 +120,17 @@ func (s *liveSeek) printResult() {
 		phrase.Fprintf(out, "After a backward seek, the stored offsets can lag for up to a minute.\n")
 	}
 	s.printUndo()
+}
+
+// resultText returns the RESULT column of the final table.
+func (s *liveSeek) resultText(p *partitionSeek) string {
+	switch {
+	case p.outcome != seekSucceeded:
+		return "not followed; last step: " + cmp.Or(string(p.Phase), "none")
+	case s.isUnconfirmed(p):
+		return p.explanation + "; replay unconfirmed"
+	}
+	return p.explanation
 }
 
 // printUndo prints how to restore the offsets from before the seek, which the sidecars have recorded with it.

@@ -21,6 +21,16 @@ func ownerOf(d *group.Description, p group.Partition) *group.MemberName {
 	return nil
 }
 
+// subscribedTopics returns, sorted, the topics that the members name in their subscriptions.
+func subscribedTopics(d *group.Description) []string {
+	var topics []string
+	for i := range d.Members {
+		topics = append(topics, d.Members[i].Topics...)
+	}
+	slices.Sort(topics)
+	return slices.Compact(topics)
+}
+
 // hasSubscriber reports whether a member subscribes to a topic, or may do so.
 func hasSubscriber(d *group.Description, topic string) bool {
 	return slices.ContainsFunc(d.Members, func(m group.MemberDescription) bool { return maySubscribe(&m, topic) })

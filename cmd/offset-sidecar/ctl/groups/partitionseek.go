@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -129,12 +128,4 @@ func (p *partitionSeek) effectText() string {
 		return fmt.Sprintf("skip %d", p.Offset-p.From)
 	}
 	return "0"
-}
-
-// resultText returns the RESULT column of the final table.
-func (p *partitionSeek) resultText() string {
-	if p.outcome == seekSucceeded {
-		return p.explanation
-	}
-	return "not followed; last step: " + cmp.Or(string(p.Phase), "none")
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
@@ -21,7 +20,7 @@ import (
 func pauseFlags() []cli.Flag {
 	return slices.Concat(addressFlags(), audit.Flags(), limitFlags(), []cli.Flag{
 		&cli.DurationFlag{
-			Name: "release-timeout", DefaultText: "15s, for stalled members only",
+			Name: "release-timeout", DefaultText: releaseTimeoutDefault,
 			Usage: "remove any member that keeps the command waiting for `TIME`",
 		},
 		&cli.DurationFlag{
@@ -43,10 +42,15 @@ type pauseChange struct {
 
 	// before has the pauses that an undo must bring back.
 	before group.Pauses
+	// keptOut means that those pauses have removed all members.
+	keptOut bool
+	// assignor is the group's protocol name.
+	assignor string
 	// resumed has the partitions that the members should get back after a resume.
 	resumed []group.Partition
 	// stalled has the names of the members in cmd.Stalled.
 	stalled []group.MemberName
+	members *memberWatch
 	// uncommitted has the partitions without an offset that a pause takes from the members.
 	uncommitted []uncommitted
 	plannedAt   time.Time
@@ -102,14 +106,8 @@ func parsePauseCommand(c *subcommand.Invocation, action group.Action) (group.Com
 		}
 	}
 
-	// No default is sent, because a deadline also lets the command remove members that are only slow.
-	if c.IsSet("release-timeout") {
-		if err := checkReleaseTimeout(c); err != nil {
-			return group.Command{}, err
-		}
-		cmd.DeadlineMillis = int32(c.Duration("release-timeout").Milliseconds())
-	}
-	return cmd, nil
+	cmd.DeadlineMillis = releaseTimeoutMillis(c)
+	return cmd, checkReleaseTimeout(c)
 }
 
 // plan validates the command and prints its effect. It reports whether there is one.
@@ -132,24 +130,26 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	if err := p.checkTargets(ctx, d); err != nil {
 		return false, err
 	}
+	if err := p.fitToFramework(ctx, d); err != nil {
+		return false, fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
+	}
 
 	audit.WarnUnlessRecorded(p.invocation, d)
 	p.before = d.Control.Pauses
-	p.addStalled(d)
+	p.keptOut = d.Control.KeepsOut
+	p.assignor = d.Protocol
+	p.stalled = addStalled(&p.cmd, d)
+	p.members = newMemberWatch(d, &p.cmd)
 	if p.cmd.Action == group.ResumeAction {
 		return p.planResume(ctx, d)
 	}
 
 	out := p.invocation.Stdout
 	phrase.Fprintf(out, "Pausing %s %s.\n", p.describe(p.cmd.Targets), p.until())
-	if d.Protocol == quirks.StreamsAssignor {
-		phrase.Fprintf(p.invocation.Stderr, "warning: %s is a Kafka Streams group: "+
-			"its members stop at their next heartbeat, are kept out until it is resumed, "+
-			"and then repeat the work that they had not committed\n",
-			phrase.Group(p.group))
-	} else if len(d.Members) > 0 {
+	p.warnAboutFramework(d, group.PauseAction)
+	if len(d.Members) > 0 && !frameworkOf(d).ChecksAssignment {
 		printImpact(out, d, p.cmd.Targets)
-		p.printRemoval(d)
+		p.printRemoval(d, &p.cmd, p.stalled)
 	}
 
 	p.planStarts(ctx, d)
@@ -198,7 +198,7 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	phrase.Fprintf(p.invocation.Stdout, "Resuming %s.\n", p.describe(p.cmd.Targets))
 	if len(d.Members) > 0 {
 		printImpact(p.invocation.Stdout, d, nil)
-		p.printRemoval(d)
+		p.printRemoval(d, &p.cmd, p.stalled)
 	}
 
 	p.resumed, err = p.partitionsToReassign(ctx, d)
@@ -230,11 +230,7 @@ func (p *pauseChange) partitionsToReassign(ctx context.Context, d *group.Descrip
 
 // subscribedPartitions returns the partitions of the topics to which a group's members subscribe.
 func (k *kafkaClient) subscribedPartitions(ctx context.Context, d *group.Description) ([]group.Partition, error) {
-	var subscribed []string
-	for _, m := range d.Members {
-		subscribed = append(subscribed, m.Topics...)
-	}
-	return k.partitionsOf(ctx, subscribed)
+	return k.partitionsOf(ctx, subscribedTopics(d))
 }
 
 // partitionsOf returns the partitions of topics, which may be named repeatedly.
@@ -272,15 +268,17 @@ func (p *pauseChange) run(ctx context.Context) error {
 	p.warnAboutCopy(state.PauseCopy)
 
 	for {
+		p.members.observe(state)
 		switch {
 		case p.isReplaced(state):
 			return fmt.Errorf("group %s: --until or a newer command has ended the %s before the members followed it",
 				phrase.Group(p.group), action)
 		case p.hasTakenEffect(state):
-			p.printResult(state)
-			return nil
+			state = p.awaitMembers(ctx, state, deadline)
+			return p.finish(state)
 		case time.Now().After(deadline):
 			p.announce("hint", p.removalHint(state))
+			p.printMissing(p.members)
 			return p.timeoutError(state)
 		}
 
@@ -308,6 +306,45 @@ func (p *pauseChange) run(ctx context.Context) error {
 		}
 		state = next
 	}
+}
+
+// awaitMembers waits until it is known what a command that has taken effect has done to the members, or until the
+// deadline. It returns the latest state.
+func (p *pauseChange) awaitMembers(ctx context.Context, state *group.Description, deadline time.Time) *group.Description {
+	rejoinBy := time.Now().Add(rejoinGrace)
+	for time.Now().Before(deadline) {
+		isLetIn := p.keptOut && !state.Control.KeepsOut
+		awaitsFirstMember := isLetIn && len(state.Members) == 0 && time.Now().Before(rejoinBy)
+		if awaitsFirstMember {
+			p.announce("rejoin", fmt.Sprintf("waiting up to %v for the consumers to rejoin", rejoinGrace))
+		} else if p.members.isSettled() {
+			break
+		}
+		p.announceMissing(p.members)
+
+		if !nextPoll(ctx) {
+			break
+		}
+		next, err := p.poll(ctx, p.kafka)
+		if err != nil {
+			break
+		}
+		if next != nil {
+			state = next
+			p.members.observe(state)
+		}
+	}
+	return state
+}
+
+// finish reports a command that has taken effect.
+func (p *pauseChange) finish(d *group.Description) error {
+	p.printMissing(p.members)
+	if p.members.hasLostAll() {
+		return fmt.Errorf("group %s: %w", phrase.Group(p.group), p.members.lostAllError())
+	}
+	p.printResult(d)
+	return nil
 }
 
 // awaitCopy waits briefly until the upstream cluster has the group's pauses and the command's starts, where they

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -18,6 +17,8 @@ func (p *pauseChange) printResult(d *group.Description) {
 	switch {
 	case p.cmd.Action == group.PauseAction:
 		phrase.Fprintf(out, "Paused %s. Its lag will grow, which can trigger an autoscaler.\n", what)
+	case len(d.Members) == 0 && p.keptOut:
+		phrase.Fprintf(out, "Resumed %s, but no member has rejoined. If the application is running, restart it.\n", what)
 	case len(d.Members) == 0:
 		phrase.Fprintf(out, "Resumed %s. The group has no members at present.\n", what)
 	case len(p.resumed) == 0:
@@ -96,11 +97,6 @@ func (p *pauseChange) commandLineOf(rule group.Pause) string {
 		flags += " --until " + rule.Until.Format(time.RFC3339)
 	}
 	return p.commandLine(group.PauseAction, flags)
-}
-
-func (p *pauseChange) commandLine(action group.Action, flags string) string {
-	return fmt.Sprintf("offset-sidecar groups %s%s%s %s",
-		action, flags, remote.ExecuteFlags(p.invocation), phrase.GroupArgs(p.group))
 }
 
 // until returns when the pause ends, for a message.

@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -331,7 +332,8 @@ func (p *pauseChange) warnBeforeResume(ctx context.Context, d *group.Description
 
 // leavesOut reports whether the command does not apply to a partition.
 func (p *pauseChange) leavesOut(partition group.Partition) bool {
-	return !anyCovers(p.cmd.Targets, partition.Topic, partition.Index)
+	isCovered := anyCovers(p.cmd.Targets, partition.Topic, partition.Index)
+	return !isCovered || quirks.IsChangelog(p.assignor, p.group, partition.Topic)
 }
 
 // warnOfEarlierPause names those of the partitions that are paused already, and still have no offset.

@@ -16,9 +16,16 @@ import (
 // which the sidecars notice an application that has seeked by itself.
 const queueGrace = 15 * time.Second
 
-// noteReplays records the members that have stored an offset between a target and the offset that it has replaced.
+// noteReplays records the partitions and members that have committed an offset between a target and the offset that it
+// has replaced.
 func (s *liveSeek) noteReplays() {
 	seeks := seeksByPartition(s.state)
+	for _, partition := range s.state.Control.Replayed {
+		if seeks[partition].Command == s.cmd.ID {
+			s.replayed[partition] = true
+		}
+	}
+
 	for _, stored := range s.state.Offsets {
 		partition := group.Partition{Topic: stored.Topic, Index: stored.Partition}
 		seek := seeks[partition]
@@ -27,6 +34,9 @@ func (s *liveSeek) noteReplays() {
 		if !isFollowed || !isReplaying {
 			continue
 		}
+
+		// An older sidecar reports no replays, and any sidecar forgets them in a failover.
+		s.replayed[partition] = true
 		if owner := ownerOf(s.state, partition); owner != nil && s.replayingSince[owner.ID].IsZero() {
 			s.replayingSince[owner.ID] = time.Now()
 		}
@@ -64,7 +74,7 @@ func (s *liveSeek) acceptQueued(ctx context.Context, kafka *kafkaClient) {
 		return
 	}
 
-	// The sidecars name the stalled members only in the plan of a pause.
+	// The sidecars name the stalled members only in a plan, and older ones only in that of a pause.
 	everything := group.Target{Partition: group.AllPartitions}
 	pause := &group.Command{ID: rand.Text(), Action: group.PauseAction, Targets: []group.Target{everything}}
 	plan, err := kafka.control(ctx, s.group, pause, validateOnly)

@@ -35,7 +35,7 @@ func TestPartitionIsQueuedOnlyBehindItsOwnersReplay(t *testing.T) {
 		}
 		c.change(state)
 
-		s := &liveSeek{state: state, replayingSince: map[string]time.Time{}}
+		s := &liveSeek{state: state, replayingSince: map[string]time.Time{}, replayed: map[group.Partition]bool{}}
 		for _, seek := range state.Control.Seeks {
 			s.partitions = append(s.partitions, &partitionSeek{Seek: seek})
 		}

@@ -1,17 +1,29 @@
 package groups
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
-// A pause or resume removes a late member only if its plan names that member as stalled, or with --release-timeout.
+// A seek, pause or resume removes a late member only if its plan names that member as stalled, or with
+// --release-timeout.
 
 const (
+	// The range of --release-timeout. The maximum leaves time to finish, because the sidecars abandon a seek after an
+	// hour.
+	minRevokeTimeout = time.Second
+	maxRevokeTimeout = 30 * time.Minute
+
+	releaseTimeoutDefault = "15s, for stalled members only"
+
 	// maxStalledBytes limits the member ids in a command, so that the sidecars do not refuse it as too large.
 	maxStalledBytes = 32 << 10
 
@@ -20,11 +32,27 @@ const (
 
 	cannotRemoveWarning = "warning: the active sidecar runs an older version, which ignores --release-timeout and " +
 		"waits for a hung member until its max.poll.interval.ms; restart any member that hangs"
+	removesAnyWarning = "warning: the active sidecar runs an older version, whose seek removes any member that takes " +
+		"over 15s; if a batch can take longer, set --release-timeout above that"
 )
 
-// addStalled names the group's stalled members in the command. The command replaces an unfinished one, so it also names
-// the members that were named there.
-func (p *pauseChange) addStalled(d *group.Description) {
+func checkReleaseTimeout(c *subcommand.Invocation) error {
+	timeout := c.Duration("release-timeout")
+	if c.IsSet("release-timeout") && (timeout < minRevokeTimeout || timeout > maxRevokeTimeout) {
+		return exit.UsageError(fmt.Errorf("--release-timeout %v: must be between 1s and 30m", timeout))
+	}
+	return nil
+}
+
+// releaseTimeoutMillis returns the deadline for a command. It has no default, because a deadline also lets the command
+// remove members that are only slow.
+func releaseTimeoutMillis(c *subcommand.Invocation) int32 {
+	return int32(c.Duration("release-timeout").Milliseconds())
+}
+
+// addStalled names the group's stalled members in a command, and returns them. The command replaces an unfinished one,
+// so it also names the members that were named there.
+func addStalled(cmd *group.Command, d *group.Description) (names []group.MemberName) {
 	stalled := d.Stalled
 	if earlier := d.Control.Removal; earlier != nil {
 		stalled = slices.Concat(stalled, earlier.Stalled)
@@ -34,31 +62,36 @@ func (p *pauseChange) addStalled(d *group.Description) {
 	for _, m := range d.Members {
 		if slices.Contains(stalled, m.ID) && size+len(m.ID) <= maxStalledBytes {
 			size += len(m.ID)
-			p.stalled = append(p.stalled, m.MemberName)
-			p.cmd.Stalled = append(p.cmd.Stalled, m.ID)
+			names = append(names, m.MemberName)
+			cmd.Stalled = append(cmd.Stalled, m.ID)
 		}
 	}
+	return names
 }
 
-// printRemoval prints which members the command may remove.
-func (p *pauseChange) printRemoval(d *group.Description) {
-	if !d.AppliesRemoval {
+// printRemoval prints which members a command may remove.
+func (p *progress) printRemoval(d *group.Description, cmd *group.Command, stalled []group.MemberName) {
+	isSeek := cmd.Action == group.SeekAction
+	removal := cmd.Removal()
+	switch {
+	case !isSeek && !d.AppliesRemoval:
 		phrase.Fprintf(p.invocation.Stderr, "%s\n", cannotRemoveWarning)
 		return
-	}
-	removal := p.cmd.Removal()
-	if removal == nil {
+	case isSeek && !d.KnowsFrameworks && cmd.DeadlineMillis == 0:
+		phrase.Fprintf(p.invocation.Stderr, "%s\n", removesAnyWarning)
+		return
+	case removal == nil:
 		return
 	}
 
-	if len(p.stalled) > 0 {
-		phrase.Fprintf(p.invocation.Stdout, "Stalled: %s.\n", allMemberNames(p.stalled))
+	if len(stalled) > 0 {
+		phrase.Fprintf(p.invocation.Stdout, "Stalled: %s.\n", allMemberNames(stalled))
 	}
 	who := "A stalled member"
 	if removal.DeadlineMillis > 0 {
 		who = "Any member"
 	}
-	printDeadline(p.invocation.Stdout, who, p.cmd.Action, removal.Deadline())
+	printDeadline(p.invocation.Stdout, who, cmd.Action, removal.Deadline())
 }
 
 // removalHint returns how to end the wait for members that will not be removed, or "" if there are none.
@@ -70,8 +103,46 @@ func (p *pauseChange) removalHint(d *group.Description) string {
 	case !d.AppliesRemoval:
 		return cannotRemoveWarning
 	}
+
+	flags := topicArgs(p.cmd.Targets...)
+	if !p.cmd.Until.IsZero() {
+		flags += " --until " + p.cmd.Until.Format(time.RFC3339)
+	}
+	return p.repeatHint(p.cmd.Action, flags)
+}
+
+// removalHint is like that of a pause. Its command names an offset, because a distance or a time could lead elsewhere
+// if it were repeated. Partitions with other offsets are left out: they follow as soon as the member is gone.
+func (s *liveSeek) removalHint() string {
+	isKept := func(m group.MemberName) bool { return !s.state.Control.SeekRemoves(m.ID) }
+	waiting := s.withheld()
+	if !s.state.KnowsFrameworks || len(waiting) == 0 || !slices.ContainsFunc(blockers(s.state), isKept) {
+		return ""
+	}
+
+	// 'groups seek' would erase the metadata that an import or an undo has given to an offset.
+	first := slices.MinFunc(waiting, func(a, b group.Target) int { return cmp.Compare(a.Metadata, b.Metadata) })
+	if first.Metadata != "" {
+		return repeatAdvice()
+	}
+	differs := func(t group.Target) bool { return t.Offset != first.Offset || t.Metadata != "" }
+	flags := fmt.Sprintf("%s --to %d", topicArgs(slices.DeleteFunc(waiting, differs)...), first.Offset)
+	return s.repeatHint(group.SeekAction, flags)
+}
+
+func repeatAdvice() string {
 	return fmt.Sprintf("to remove members that do not respond, repeat the command with --release-timeout %v, "+
 		"or longer than your slowest batch", group.DefaultSeekDeadline)
+}
+
+func (p *progress) repeatHint(action group.Action, flags string) string {
+	flags += fmt.Sprintf(" --release-timeout %v", group.DefaultSeekDeadline)
+	return repeatAdvice() + ": " + p.commandLine(action, flags)
+}
+
+func (p *progress) commandLine(action group.Action, flags string) string {
+	return fmt.Sprintf("offset-sidecar groups %s%s%s %s",
+		action, flags, remote.ExecuteFlags(p.invocation), phrase.GroupArgs(p.group))
 }
 
 // departedBlockers returns the members that a command was waiting for, and that are no longer in the group.

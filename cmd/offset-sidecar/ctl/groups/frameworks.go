@@ -1,0 +1,191 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
+)
+
+// Some frameworks cannot simply lose a partition (quirks.Framework). The sidecars keep their members alive. This file
+// fits a command to them, so that its plan says what will happen, and refuses one that cannot work.
+
+// frameworkOf returns the framework of a group's members, or the zero value.
+func frameworkOf(d *group.Description) quirks.Framework {
+	return quirks.FrameworkOf(d.Protocol, d.Group, subscribedTopics(d))
+}
+
+func isChangelog(d *group.Description, topic string) bool {
+	return quirks.IsChangelog(d.Protocol, d.Group, topic)
+}
+
+func changelogError(topic string) error {
+	return fmt.Errorf("topic %s is a changelog, from which the application restores its state; "+
+		"name its input topics instead", topic)
+}
+
+// warnAboutFramework prints what else a seek or pause does to the members, or that this is not known.
+func (p *progress) warnAboutFramework(d *group.Description, action group.Action) {
+	if len(d.Members) == 0 {
+		return
+	}
+
+	framework := frameworkOf(d)
+	warning := framework.PauseWarning
+	if action == group.SeekAction {
+		warning = framework.SeekWarning
+	}
+	hasOwnAssignor := d.Type != group.ConsumerType && d.Protocol != ""
+
+	stderr := p.invocation.Stderr
+	switch {
+	case warning != "":
+		phrase.Fprintf(stderr, "warning: %s is a %s group: %s\n", phrase.Group(p.group), framework.Name, warning)
+	case hasOwnAssignor && !quirks.IsTestedAssignor(d.Protocol):
+		phrase.Fprintf(stderr, "warning: a %s is untested with the assignor %q, and can stop consumers that check "+
+			"their assignment; try it on a test group first\n", action, d.Protocol)
+	}
+}
+
+// fitToFramework adapts a pause or resume to the group's framework, or returns why it cannot work.
+func (p *pauseChange) fitToFramework(ctx context.Context, d *group.Description) error {
+	for _, t := range p.cmd.Targets {
+		if p.cmd.Action == group.PauseAction && isChangelog(d, t.Topic) {
+			return changelogError(t.Topic)
+		}
+	}
+
+	if framework := frameworkOf(d); framework.IsCopartitioned {
+		if err := p.keepCopartitioned(ctx, d, framework.Name); err != nil {
+			return err
+		}
+	}
+	return p.kafka.checkOlderSidecar(ctx, d, p.pausesAfter(d).Has)
+}
+
+// pausesAfter returns the group's pauses once the command has been executed.
+func (p *pauseChange) pausesAfter(d *group.Description) group.Pauses {
+	return d.Control.Pauses.With(&p.cmd, time.Now())
+}
+
+// keepCopartitioned extends the command to all the group's topics, if those would otherwise have different partitions.
+func (p *pauseChange) keepCopartitioned(ctx context.Context, d *group.Description, framework string) error {
+	if isWholeGroup := p.cmd.Targets[0].Topic == ""; isWholeGroup {
+		return nil
+	}
+	partitions, err := p.kafka.subscribedPartitions(ctx, d)
+	if err != nil {
+		return err
+	}
+	if areCopartitioned(partitions, p.pausesAfter(d).Has) {
+		return nil
+	}
+
+	var extended selection
+	for _, topic := range subscribedTopics(d) {
+		for _, t := range p.cmd.Targets {
+			if !anyCovers(extended, topic, t.Partition) {
+				extended.add(topic, t.Partition)
+			}
+		}
+	}
+	p.cmd.Targets = extended
+
+	if !areCopartitioned(partitions, p.pausesAfter(d).Has) {
+		return fmt.Errorf("%s needs the same partitions in all the topics that it reads; "+
+			"resume the whole group, and then pause what should stay paused", framework)
+	}
+	phrase.Fprintf(p.invocation.Stdout, "%s needs the same partitions in all its topics, so this applies to each.\n",
+		framework)
+	return nil
+}
+
+// areCopartitioned reports whether the topics that keep any of the partitions all keep the same ones.
+func areCopartitioned(partitions []group.Partition, isWithheld func(group.Partition) bool) bool {
+	keptIn := map[string]map[int32]bool{}
+	keptAnywhere := map[int32]bool{}
+	for _, p := range partitions {
+		if isWithheld(p) {
+			continue
+		}
+		if keptIn[p.Topic] == nil {
+			keptIn[p.Topic] = map[int32]bool{}
+		}
+		keptIn[p.Topic][p.Index] = true
+		keptAnywhere[p.Index] = true
+	}
+
+	for _, kept := range keptIn {
+		if !maps.Equal(kept, keptAnywhere) {
+			return false
+		}
+	}
+	return true
+}
+
+// fitSeekToFramework leaves the group's changelogs out of a seek, or returns why the seek cannot work.
+func (p *progress) fitSeekToFramework(
+	ctx context.Context, kafka *kafkaClient, d *group.Description, cmd *group.Command,
+) error {
+	firstTopic := cmd.Targets[0].Topic
+	var inputs []group.Target
+	var changelogs selection
+	for _, t := range cmd.Targets {
+		if isChangelog(d, t.Topic) {
+			changelogs.add(t.Topic, t.Partition)
+		} else {
+			inputs = append(inputs, t)
+		}
+	}
+	if len(inputs) == 0 {
+		return changelogError(firstTopic)
+	}
+
+	cmd.Targets = inputs
+	for _, topic := range changelogs.topics() {
+		p.announce(topic, "leaving out the changelog "+topic+", whose offsets the application does not use")
+	}
+
+	return kafka.checkOlderSidecar(ctx, d, func(partition group.Partition) bool {
+		return d.Control.Pauses.Has(partition) || anyCovers(inputs, partition.Topic, partition.Index)
+	})
+}
+
+// checkOlderSidecar returns an error if the active sidecar is older, and would stop the members by withholding just
+// those partitions.
+func (k *kafkaClient) checkOlderSidecar(
+	ctx context.Context, d *group.Description, isWithheld func(group.Partition) bool,
+) error {
+	framework := frameworkOf(d)
+	if d.KnowsFrameworks || framework.Name == "" || framework.Assignor == quirks.StreamsAssignor {
+		return nil
+	}
+	partitions, err := k.subscribedPartitions(ctx, d)
+	if err != nil {
+		return err
+	}
+
+	withheld := slices.DeleteFunc(slices.Clone(partitions), func(p group.Partition) bool { return !isWithheld(p) })
+	var isFatal bool
+	switch {
+	case framework.ChecksAssignment:
+		isFatal = len(withheld) > 0
+	case framework.IsCopartitioned:
+		isFatal = !areCopartitioned(partitions, isWithheld)
+	default:
+		losesChangelog := slices.ContainsFunc(withheld, func(p group.Partition) bool { return isChangelog(d, p.Topic) })
+		isFatal = losesChangelog && len(withheld) < len(partitions)
+	}
+
+	if isFatal {
+		return errors.New("the active sidecar runs an older version, with which this would stop " + framework.Name +
+			"; finish the upgrade first ('offset-sidecar members' lists the versions)")
+	}
+	return nil
+}
