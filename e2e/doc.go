@@ -12,6 +12,7 @@
 //	migration     adopting and handing over running groups
 //	transactions  offsets that are committed in transactions
 //	seek          live seeks and pauses
+//	frameworks    the same, with applications on frameworks; it checks the manual's table
 //	backfill      extra workers that process a range of offsets
 //	cluster       failover, network partitions, rollouts, upgrades and recovery
 //	security      ACLs, TLS and peer authentication
@@ -79,6 +80,10 @@
 // 300 ms after each batch of up to 50 records; the Python drivers also have record. A record with the value crash, hang,
 // retry, close or unsubscribe makes it do that, and slow takes a second, if the driver supports it. librdkafka reads
 // E2E_MAX_POLL_MS. The kafka-go driver has only this subcommand.
+//
+// "serve BOOTSTRAP TOPIC GROUP MODE" is an application on a framework, with that framework's default settings. It prints
+// "read MICROS P OFFSET" for each record, and takes 50 ms for one with the value backlog. It keeps its files in
+// E2E_STATE_DIR. rig.Frameworks lists these applications, and each describes its own modes.
 //
 // "app BOOTSTRAP FROM TO GROUP KIND ID PARTITION..." (Java, librdkafka and franz-go) is the application of package twin.
 // It prints "read MICROS P OFFSET" for each record, writes "P OFFSET" to the topic TO, and commits each batch. Only the

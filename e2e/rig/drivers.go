@@ -147,7 +147,7 @@ func Copiers() map[string]Client {
 	all := map[string]Client{
 		"librdkafka": {Name: "librdkafka", Command: PythonScript("librdkafka.py")},
 		"aiokafka":   {Name: "aiokafka", Command: PythonScript("aio.py")},
-		"quix":       {Name: "quix", Command: quixCopier},
+		"quix":       {Name: "quix", Command: pythonProgram("quix", "quix.py")},
 		"spring":     {Name: "spring", Command: javaProgram("spring", "SpringCopier")},
 		"java-2.4": {Name: "java-2.4", Command: func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 			old := filepath.Join(Paths(t).Cache, "java-2.4")
@@ -178,11 +178,13 @@ func PythonScript(file string) func(t *testing.T, subcommand string, args ...str
 	}
 }
 
-// quixCopier runs Quix Streams, which needs its own version of confluent-kafka.
-func quixCopier(t *testing.T, subcommand string, args ...string) *exec.Cmd {
-	cmd := PythonScript("quix.py")(t, subcommand, args...)
-	cmd.Env = append(cmd.Environ(), "PYTHONPATH="+filepath.Join(Paths(t).Cache, "quix"))
-	return cmd
+// pythonProgram is like PythonScript for a file that needs the libraries in a directory of the cache.
+func pythonProgram(name, file string) func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	return func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+		cmd := PythonScript(file)(t, subcommand, args...)
+		cmd.Env = append(cmd.Environ(), "PYTHONPATH="+filepath.Join(Paths(t).Cache, name))
+		return cmd
+	}
 }
 
 // javaProgram returns a driver that runs a class from a directory of the cache.

@@ -81,7 +81,7 @@ func Repeat(t *testing.T, f func()) {
 func (g *LiveGroup) Append(t *testing.T, p, n int, value string) int64 {
 	records := make([]*kgo.Record, n)
 	for i := range records {
-		records[i] = &kgo.Record{Partition: int32(p), Value: []byte(value)}
+		records[i] = &kgo.Record{Partition: int32(p), Key: []byte("key"), Value: []byte(value)}
 	}
 	if err := g.producer.ProduceSync(t.Context(), records...).FirstErr(); err != nil && t.Context().Err() == nil {
 		t.Error(err)

@@ -56,7 +56,7 @@ func requestCount(t *testing.T, s *lab.Sidecar) float64 {
 	return n
 }
 
-// One command skips a record on which a consumer retries, crashes or hangs.
+// One command skips a record on which a consumer retries, crashes, or has hung for a minute.
 func TestLiveSeekSkipsPoisonRecord(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedLiveKafka(t)
@@ -92,6 +92,9 @@ func TestLiveSeekSkipsPoisonRecord(t *testing.T) {
 		if failure == "crash" {
 			rig.WaitExplained(t, s, g.Name, "without making progress", fmt.Sprintf("%d of %s-3", poison.Offset, g.Name))
 		}
+		if failure == "hang" { // sooner, the member could be finishing a slow batch
+			time.Sleep(time.Until(poison.At.Add(time.Minute)))
+		}
 		g.Run(t, "seek", g.SeekFlags(3, "+1")...)
 		done := time.Now()
 		g.Finish(t)
@@ -112,7 +115,7 @@ func TestLiveSeekReportsHungMemberThatRejoins(t *testing.T) {
 		g, w := rig.NewLiveGroup(t, k, s.Addr(), "hung-"+name), rig.AllWorkers()[name]
 		members := g.Start(t, w, w)
 		poison := g.Poison(t, 3, "hang")
-		out, code := g.Try(t, "seek", append(g.SeekFlags(3, poison.Offset+1), "--wait", "1m")...)
+		out, code := g.Try(t, "seek", append(g.SeekFlags(3, poison.Offset+1), "--release-timeout=15s", "--wait=1m")...)
 		if followed := len(g.Reads(3, poison.At)) > 1; followed != (code == 0) {
 			t.Errorf("exit status %d, but followed is %v:\n%s", code, followed, out)
 		} else if !followed {

@@ -95,7 +95,7 @@ func (w *twin) pause(next step) {
 		p.partitions = append(p.partitions, quietPartition)
 	}
 	list := strings.ReplaceAll(strings.Trim(fmt.Sprint(p.partitions), "[]"), " ", ",")
-	err := w.execute(append(w.pauseCommand("pause"), "--topic", s.source.topic+":"+list)...)
+	err := w.execute(append(w.changeCommand("pause"), "--topic", s.source.topic+":"+list)...)
 	if err == nil {
 		p.silence = &span{from: time.Now()}
 		if w.isAged() {
@@ -107,9 +107,9 @@ func (w *twin) pause(next step) {
 	s.note(func(j *journal) { j.pauses = append(j.pauses, p) })
 }
 
-// pauseCommand returns the command pause or resume. An operator who has not waited for the diagnosis of a hung member
+// changeCommand returns the command pause, resume or undo. An operator who has not waited for the diagnosis of a hung member
 // adds the flag that the command suggests.
-func (w *twin) pauseCommand(verb string) []string {
+func (w *twin) changeCommand(verb string) []string {
 	args := []string{"groups", verb, w.sidecars.name}
 	w.sidecars.note(func(j *journal) {
 		if _, hung := j.hindered(span{from: time.Now()}, "freeze"); len(hung) > 0 && !w.has("diagnose") {
@@ -130,7 +130,7 @@ func (w *twin) resume(step) {
 			}
 		}
 	})
-	if !isPaused || w.execute(w.pauseCommand("resume")...) != nil {
+	if !isPaused || w.execute(w.changeCommand("resume")...) != nil {
 		return
 	}
 
@@ -150,7 +150,7 @@ func (w *twin) undo(step) {
 	time.Sleep(10 * time.Second)
 
 	promise := rewind{time.Now(), firstUnread}
-	if w.execute("groups", "undo", s.name, "--to", target, "--live") == nil {
+	if w.execute(append(w.changeCommand("undo"), "--to", target, "--live")...) == nil {
 		s.note(func(j *journal) { j.rewinds = append(j.rewinds, promise) })
 	}
 }

@@ -44,6 +44,8 @@ var stories = map[string]string{
 	"reset-and-suspended": `librdkafka assign 2; start; settle; wait 10; close; reset; suspend-broker 8; open`,
 	"reset-transactions":  `franz-go transactional 2; start; settle; wait 10; stop; reset; start`,
 	"slow-and-paused":     `franz-go eager 3; start; settle; slow 0; wait 10; pause 1; fast 0; wait 10; resume`,
+	"slow-and-rewound":    `java eager 3; start; settle; slow 0; wait 10; undo; fast 0`,
+	"frozen-and-rewound":  `librdkafka eager 3; start; settle; wait 15; freeze 0; diagnose; undo; crash 0`,
 	"undo-and-migrate":    `librdkafka cooperative 2; start; settle; handover; settle; adopt; settle; undo`,
 
 	"aged-rollout":  `franz-go cooperative 3; start; settle; age 2; settle; roll; wait 10`,

@@ -35,6 +35,8 @@ func main() {
 		err = assign(config, bootstrap, topic, rest[0])
 	case "work":
 		err = work(config, bootstrap, topic, rest[0], rest[1], rest[2] == "auto")
+	case "serve":
+		err = serveCopartitioned(bootstrap, topic, rest[0])
 	case "copy":
 		if err = copyTopic(config, bootstrap, topic, rest[0], rest[1], rest[2], rest[3]); err != nil {
 			fmt.Println("fatal", err)

@@ -1,0 +1,124 @@
+//go:build e2e
+
+package frameworks
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+)
+
+// backlogRecords is more than Java's max.poll.records. At 50 ms a record, a full batch takes 25 s.
+const backlogRecords = 600
+
+// faustsKafka is a version that Faust supports.
+const faustsKafka = "3.7.2"
+
+// application is the running instances of one framework's application.
+type application struct {
+	*rig.LiveGroup
+	framework string
+	instances []*lab.Process
+}
+
+// kafkaFor returns a broker with which a framework works.
+func kafkaFor(t *testing.T, framework string) *lab.Kafka {
+	if strings.HasPrefix(framework, "faust") {
+		return rig.SharedKafka(t, faustsKafka)
+	}
+	return rig.SharedLiveKafka(t)
+}
+
+// startApplication starts a sidecar, and instances of an application behind it.
+func startApplication(t *testing.T, framework string, instances int, env ...string) *application {
+	t.Helper()
+	k := kafkaFor(t, framework)
+	s := rig.StartSidecar(t, k, "--cluster", groupName(t))
+	return startApplicationAt(t, k, s.Addr(), framework, instances, env...)
+}
+
+// startApplicationAt returns once each instance has read, and the group has committed in every partition.
+func startApplicationAt(
+	t *testing.T, k *lab.Kafka, addr, framework string, instances int, env ...string,
+) *application {
+	t.Helper()
+	name := groupName(t)
+	switch framework {
+	case "goka":
+		rig.CreateTopic(t, k, name+"-other", rig.Partitions)
+	case "nest-requests":
+		name = rig.CreateTopic(t, k, name, rig.Partitions) + ".reply"
+	}
+
+	worker := rig.Frameworks(t)[framework]
+	worker.Env = env
+	a := &application{LiveGroup: rig.NewLiveGroup(t, k, addr, name), framework: framework}
+	a.instances = a.Start(t, slices.Repeat([]rig.Worker{worker}, instances)...)
+	return a
+}
+
+// groupName returns a name for the test's group and topic.
+func groupName(t *testing.T) string {
+	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(t.Name(), "Test"), "/", "-"))
+}
+
+// startBacklog gives the application slow work in a partition, and waits until it has begun. It returns the offsets of
+// the first record and the last.
+func (a *application) startBacklog(t *testing.T, p, records int) (first, last int64) {
+	t.Helper()
+	a.Feeding.Lock()
+	first = a.End(p)
+	last = a.Append(t, p, records, "backlog")
+	a.Feeding.Unlock()
+	a.WaitRead(t, p, time.Time{}, first, first+5)
+	return first, last
+}
+
+// hasRead reports whether the application has read an offset since a time.
+func (a *application) hasRead(p int, offset int64, since time.Time) bool {
+	return slices.ContainsFunc(a.Reads(p, since), func(r rig.Read) bool { return r.Offset == offset })
+}
+
+// waitWorking waits until every instance does its work again.
+func (a *application) waitWorking(t *testing.T) {
+	t.Helper()
+	a.waitPrinted(t, "read ")
+	if a.framework == "nest-requests" {
+		a.waitPrinted(t, "answered")
+	}
+}
+
+// waitPrinted waits until every instance prints another line with a prefix.
+func (a *application) waitPrinted(t *testing.T, prefix string) {
+	t.Helper()
+	for _, instance := range a.instances {
+		_, err := instance.WaitLine(instance.Mark(), func(line string) bool { return strings.HasPrefix(line, prefix) })
+		rig.Check(t, err)
+	}
+}
+
+// waitCaughtUp waits until the application reads a record that is written now.
+func (a *application) waitCaughtUp(t *testing.T, p int) {
+	t.Helper()
+	newest := a.Append(t, p, 1, "record")
+	wait.NoError(t, func() error {
+		if !a.hasRead(p, newest, time.Time{}) {
+			return fmt.Errorf("offset %d of partition %d was not read", newest, p)
+		}
+		return nil
+	})
+}
+
+// command runs a subcommand of 'groups', logs its output, and returns that with the exit status.
+func (a *application) command(t *testing.T, subcommand string, flags ...string) (string, int) {
+	t.Helper()
+	out, code := a.Try(t, subcommand, flags...)
+	t.Log(out)
+	return out, code
+}

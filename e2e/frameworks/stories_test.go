@@ -1,0 +1,100 @@
+//go:build e2e
+
+package frameworks
+
+import (
+	"os/exec"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+)
+
+// Quix Streams needs a changelog partition for each input partition, and never commits in it.
+func TestQuixKeepsItsChangelogs(t *testing.T) {
+	t.Parallel()
+	rig.UseDefaults(t)
+	a := startApplication(t, "quix", 2)
+	changelog := "changelog__" + a.Name + "--" + a.Name + "--default"
+
+	a.Run(t, "pause")
+	a.Run(t, "resume", "--topic", a.Name)
+	a.WaitFlowing(t, 0, 1, 2, 3)
+	offsets, err := rig.NewAdmin(t, a.Addr).FetchOffsets(rig.Context(t), a.Name)
+	rig.Check(t, err)
+	if len(offsets[changelog]) > 0 {
+		t.Errorf("the pause has stored offsets in the changelog: %v", offsets[changelog])
+	}
+
+	a.Refused(t, "changelog", "seek", "--topic", changelog+":0", "--to", "earliest", "--live")
+	a.Refused(t, "changelog", "pause", "--topic", changelog)
+	a.Run(t, "seek", "--all-topics", "--to", "-5", "--live")
+	a.Finish(t, a.instances...)
+}
+
+// A removed Faust member commits without a generation. That must not look like a consumer that uses assign(), nor
+// replace the seek.
+func TestFaustFollowsSeekInPause(t *testing.T) {
+	t.Parallel()
+	rig.UseDefaults(t)
+	a := startApplication(t, "faust", 1)
+	first, _ := a.startBacklog(t, 1, backlogRecords)
+
+	a.Run(t, "pause")
+	a.Run(t, "seek", a.SeekFlags(1, first-5)...)
+	time.Sleep(longestHeartbeat)
+	resumed := time.Now()
+	a.Run(t, "resume")
+	a.CheckReplayed(t, 1, resumed, first-5)
+	a.Finish(t, a.instances...)
+}
+
+// With --release-timeout, a seek does remove Reactor Kafka in the middle of its batch, which ends it.
+func TestSeekSaysThatTheApplicationHasEnded(t *testing.T) {
+	t.Parallel()
+	rig.UseDefaults(t)
+	a := startApplication(t, "reactor", 1)
+	a.startBacklog(t, 0, backlogRecords)
+
+	out, code := a.command(t, "seek", append(a.SeekFlags(0, 1), "--release-timeout=5s", "--wait=45s")...)
+	if code == 0 {
+		t.Error("the command has succeeded")
+	}
+	rig.CheckContains(t, out, "left the group during the seek", "no member is left")
+	rig.ExpectExit(t, a.instances[0], 1)
+}
+
+// 0.7.0 would end these applications, so the commands are refused while it is active. The others work.
+func TestOlderSidecarIsGivenNoHarmfulCommand(t *testing.T) {
+	t.Parallel()
+	rig.UseDefaults(t)
+	older := rig.BuildVersion(t, "0.7.0")
+	const reason = "older version"
+	rig.RunEach(t, map[string]func(*testing.T, *application){
+		"faust": func(t *testing.T, a *application) {
+			a.Refused(t, reason, "pause")
+			a.Refused(t, reason, "seek", a.SeekFlags(0, 1)...)
+		},
+		"goka": func(t *testing.T, a *application) {
+			a.Refused(t, reason, "seek", a.SeekFlags(0, 1)...)
+			a.Run(t, "pause", a.Topic(0))
+			a.WaitFlowing(t, 1, 2, 3)
+			a.Run(t, "resume", a.Topic(0))
+		},
+		"quix": func(t *testing.T, a *application) {
+			rig.CheckContains(t, a.Run(t, "seek", a.SeekFlags(0, 1)...), "removes any member")
+			a.Run(t, "pause")
+			a.Refused(t, reason, "resume", "--topic", a.Name)
+			a.Run(t, "resume")
+		},
+	}, 3, func(t *testing.T, framework string, test func(*testing.T, *application)) {
+		k := kafkaFor(t, framework)
+		s := rig.NewSidecar(t, k.Addrs(), "--cluster", groupName(t))
+		s.Command = func(cmd *exec.Cmd) { cmd.Path = older }
+		rig.Check(t, s.Up())
+
+		a := startApplicationAt(t, k, s.Addr(), framework, 1)
+		test(t, a)
+		a.Finish(t, a.instances...)
+	})
+}

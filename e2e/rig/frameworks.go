@@ -1,0 +1,49 @@
+package rig
+
+import (
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+)
+
+// Frameworks installs and returns the applications that run the drivers' subcommand "serve", by name.
+func Frameworks(t *testing.T) map[string]Worker {
+	t.Helper()
+	Install(t, "frameworks")
+	all := map[string]Worker{}
+	for _, c := range []Client{
+		{Name: "java", Command: javaProgram("java", "Serve")},
+		{Name: "streams", Mode: "streams", Command: javaProgram("java", "Serve")},
+		{Name: "spring", Command: javaProgram("spring", "SpringApp")},
+		{Name: "reactor", Command: reactorApp},
+		{Name: "connect", Command: javaProgram("connect", "ConnectApp")},
+		{Name: "faust", Command: pythonProgram("faust", "faust_app.py")},
+		{Name: "faust-table", Mode: "table", Command: pythonProgram("faust", "faust_app.py")},
+		{Name: "quix", Command: pythonProgram("quix", "quix_app.py")},
+		{Name: "goka", Command: saramaDriver},
+		{Name: "nest-events", Mode: "events", Command: nestApp},
+		{Name: "nest-requests", Mode: "requests", Command: nestApp},
+	} {
+		command := c.Command
+		c.Command = func(t *testing.T, _ string, args ...string) *exec.Cmd { return command(t, "serve", args...) }
+		all[c.Name] = Worker{Client: c}
+	}
+	return all
+}
+
+// reactorApp runs Reactor Kafka, which needs its own version of the Kafka client.
+func reactorApp(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	p := Paths(t)
+	dir := filepath.Join(p.Cache, "reactor")
+	java := p.Java(lab.Newest, "96m", "-cp", dir+":"+dir+"/*", "ReactorApp", subcommand)
+	return exec.Command("java", append(java, args...)...)
+}
+
+func nestApp(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	p := Paths(t)
+	cmd := exec.Command("node", append([]string{filepath.Join(p.Root, "e2e/clients/nest/app.js"), subcommand}, args...)...)
+	cmd.Env = append(cmd.Environ(), "NODE_PATH="+filepath.Join(p.Cache, "nest/node_modules"))
+	return cmd
+}
