@@ -46,7 +46,7 @@ func (p *progress) announce(subject, text string) {
 // announceBlockers prints which members the command waits for.
 func (p *progress) announceBlockers(d *group.Description) {
 	if waiting := blockers(d); len(waiting) > 0 {
-		p.announce("waiting", "waiting for "+memberNames(waiting)+", which is normal for a few seconds; restart any that hangs")
+		p.announce("waiting", "waiting for "+memberNames(waiting)+", which is normal for a few seconds, or for one batch")
 	}
 }
 

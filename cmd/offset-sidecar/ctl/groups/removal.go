@@ -131,7 +131,7 @@ func (s *liveSeek) removalHint() string {
 }
 
 func repeatAdvice() string {
-	return fmt.Sprintf("to remove members that do not respond, repeat the command with --release-timeout %v, "+
+	return fmt.Sprintf("if a member hangs, restart it, or repeat the command with --release-timeout %v, "+
 		"or longer than your slowest batch", group.DefaultSeekDeadline)
 }
 
