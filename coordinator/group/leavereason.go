@@ -11,6 +11,8 @@ const (
 	LateForPauseReason = "it did not respond in time to a pause or resume"
 
 	lateForSeekReason = "it did not revoke its partitions in time for a seek"
+
+	// These two are also given to the members of Faust.
 	allForSeekReason  = "an operator's seek removes the members of a Kafka Streams group"
 	allForPauseReason = "an operator's pause removes the members of a Kafka Streams group"
 )

@@ -49,6 +49,9 @@ func (c *Control) SeekRemoves(member string) bool {
 
 // seekDeadline returns how long such a member may keep a seek waiting.
 func (c *control) seekDeadline() time.Duration {
+	if c.DeadlineMillis == 0 && c.Removal != nil {
+		return c.Removal.Deadline()
+	}
 	return cmp.Or(duration(c.DeadlineMillis), DefaultSeekDeadline)
 }
 

@@ -9,36 +9,57 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 )
 
-// hungAfter is how long the scans have seen a record wait, at least, once its consumer has hung on it for a minute.
-const hungAfter = 45 * time.Second
+const (
+	// hungAfter is how long the scans have seen a record wait, at least, once its consumer has hung on it for a minute.
+	hungAfter = 45 * time.Second
+	// maxRecordSkip is the longest skip that may be meant to get past one record. A longer one skips a backlog.
+	maxRecordSkip = 1000
+)
 
-// StalledFor returns the ids of the members that a command may remove. To StalledMembers, a skip in a single partition
-// adds the member that has been stuck there for a minute. That alone would not prove a hang, but the operator has just
-// named the record.
+// StalledFor returns the ids of the members that a command may remove. To StalledMembers, a short skip in a single
+// partition adds the member that has been stuck there for a minute. That alone would not prove a hang, but the operator
+// has just named the record.
 func (r *Report) StalledFor(cmd *group.Command) []string {
 	ids := r.StalledMembers()
-	if cmd.Action != group.SeekAction || len(cmd.Targets) != 1 {
+	current, isSkip := r.skippedRecord(cmd)
+	if !isSkip {
 		return ids
 	}
 
-	target := cmd.Targets[0]
-	current := group.OffsetDescription{Topic: target.Topic, Partition: target.Partition, Offset: -1}
-	for _, o := range r.Offsets {
-		if o.Topic == target.Topic && o.Partition == target.Partition {
-			current = o
-		}
-	}
-
 	owner := r.ownerOf(&current)
-	isSkip := target.Offset >= current.Offset
-	if owner != nil && isSkip && r.hangsBefore(owner, &current, target.Offset) && !slices.Contains(ids, owner.ID) {
+	if owner != nil && r.hangsAt(owner, &current) && !slices.Contains(ids, owner.ID) {
 		ids = append(ids, owner.ID)
 	}
 	return ids
 }
 
-// hangsBefore reports whether a partition's owner has been stuck for hungAfter, between its offset and a target.
-func (r *Report) hangsBefore(owner *group.MemberDescription, current *group.OffsetDescription, target int64) bool {
+// skippedRecord returns the offset from which a command skips, if it does so in one partition, and not far.
+func (r *Report) skippedRecord(cmd *group.Command) (from group.OffsetDescription, found bool) {
+	if cmd.Action != group.SeekAction {
+		return from, false
+	}
+	committed := map[partitionKey]int64{}
+	for i := range r.Offsets {
+		committed[partitionKey{r.Offsets[i].Topic, r.Offsets[i].Partition}] = r.Offsets[i].Offset
+	}
+
+	skips := 0
+	for _, target := range cmd.Targets {
+		offset, hasOffset := committed[partitionKey{target.Topic, target.Partition}]
+		if !hasOffset {
+			offset = -1
+		}
+		if target.Offset > max(offset, 0) {
+			skips++
+			from = group.OffsetDescription{Topic: target.Topic, Partition: target.Partition, Offset: offset}
+			found = !hasOffset || target.Offset-offset <= maxRecordSkip
+		}
+	}
+	return from, found && skips == 1
+}
+
+// hangsAt reports whether a partition's owner has been stuck at its offset for hungAfter.
+func (r *Report) hangsAt(owner *group.MemberDescription, current *group.OffsetDescription) bool {
 	var stuck lag.Stuck
 	for o, s := range r.unmovedOffsets() {
 		if o.Topic == current.Topic && o.Partition == current.Partition && s.Owner == owner.ID {
@@ -46,10 +67,11 @@ func (r *Report) hangsBefore(owner *group.MemberDescription, current *group.Offs
 		}
 	}
 
-	// The scans time a waiting record, and allow for slow batches. Without such a record, the last commit has to do.
-	hasNoWaitingRecord := current.Offset < 0 || current.Offset == target || stuck.Cause == lag.LastRecord
+	// The scans time a waiting record, and allow for slow batches. They time neither a log's last record, nor a member's
+	// first batch in a partition without an offset. There, its last commit or join has to do.
 	since := cmp.Or(stuck.StoppedAt, stuck.PassedOverAt)
-	if since.IsZero() && hasNoWaitingRecord {
+	isInFirstBatch := current.Offset < 0 && owner.Commits == 0
+	if isInFirstBatch || stuck.Cause == lag.LastRecord {
 		since = owner.Polled
 	}
 	return !since.IsZero() && r.ago(since) >= hungAfter

@@ -2,6 +2,7 @@ package groups_test
 
 import (
 	"context"
+	"net"
 	"regexp"
 	"strings"
 	"sync"
@@ -184,6 +185,57 @@ func TestSkipRemovesMemberThatHasHungForAMinute(t *testing.T) {
 	}
 }
 
+// None of these seeks names a record on which the member could hang. It has merely had nothing to commit for a while.
+func TestQuietMemberIsNotStalled(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startSidecarForApps(t)
+		cmdtest.FillTopic(t, g.upstream, "u")
+		g.startApp("worker-7", 0, kgo.ConsumeTopics("t", "u"), kgo.OnPartitionsAssigned(
+			func(_ context.Context, c *kgo.Client, _ map[string][]int32) { c.PauseFetchTopics("u") }))
+		g.awaitCommitted(4)
+		time.Sleep(2 * time.Minute)
+
+		for _, args := range []string{"t:0 --to latest", "t:0 --to 3", "u:0 --to 5"} {
+			cmdtest.AssertLacks(t, g.expect("seek g --live --topic "+args, exit.OK), "Stalled")
+		}
+	})
+}
+
+// A member that dies without leaving stays in the group until its session expires, here after the end of --wait.
+func TestCommandFailsIfItsLastMemberFallsSilent(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startSidecarForApps(t)
+		var isDead atomic.Bool
+		dialer := func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := memnet.Net(t).Dial(ctx, network, addr)
+			return mutedConn{conn, &isDead}, err
+		}
+		g.startApp("worker-7", 0, kgo.Dialer(dialer), kgo.OnPartitionsAssigned(
+			func(_ context.Context, _ *kgo.Client, assigned map[string][]int32) {
+				isDead.Store(len(assigned["t"]) == 3)
+			}))
+		g.awaitCommitted(4)
+
+		g.expect("pause g --topic t:0 --execute --wait 30s", exit.Failed, "waiting for a heartbeat from worker-7",
+			"\nworker-7 .* has sent no heartbeat since the pause", "no member is left")
+	})
+}
+
+// mutedConn discards what is written to it once isMuted is set.
+type mutedConn struct {
+	net.Conn
+	isMuted *atomic.Bool
+}
+
+func (c mutedConn) Write(b []byte) (int, error) {
+	if c.isMuted.Load() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
 // startPickyApp starts a member that ends once its assignment lacks t-0, after it has had that.
 func (g *liveGroup) startPickyApp(name string) {
 	var hadPartition bool
@@ -207,7 +259,7 @@ func TestCommandFailsIfItsLastMemberEnds(t *testing.T) {
 			g.awaitCommitted(4)
 
 			out := g.expect(args+" --execute", exit.Failed, "waiting for worker-7 .* to rejoin",
-				"\nworker-7 .* left the group during the (pause|seek), and did not return", "no member is left")
+				"\nworker-7 .* left the group during the (pause|seek), and has not returned", "no member is left")
 			cmdtest.AssertLacks(t, out, "Paused t-0")
 		})
 	}

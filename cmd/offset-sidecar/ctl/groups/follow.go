@@ -200,7 +200,7 @@ func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 	s.members.observe(state)
 	s.noteReplays()
 	if removed := state.Control.Removed; len(removed) > 0 {
-		s.announce("removed", fmt.Sprintf("removed %s, which did not respond within --release-timeout; "+
+		s.announce("removed", fmt.Sprintf("removed %s, which did not respond in time; "+
 			"restart any that is blocked", memberNames(removed)))
 	}
 

@@ -90,7 +90,8 @@ func (p *pauseChange) keepCopartitioned(ctx context.Context, d *group.Descriptio
 	var extended selection
 	for _, topic := range subscribedTopics(d) {
 		for _, t := range p.cmd.Targets {
-			if !anyCovers(extended, topic, t.Partition) {
+			pausesOtherTopic := p.cmd.Action == group.PauseAction && t.Partition == group.AllPartitions && t.Topic != topic
+			if !pausesOtherTopic && !anyCovers(extended, topic, t.Partition) {
 				extended.add(topic, t.Partition)
 			}
 		}

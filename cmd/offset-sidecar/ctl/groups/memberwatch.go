@@ -152,24 +152,42 @@ func (w *memberWatch) missing() []*watchedMember {
 	return left
 }
 
-// hasLostAll reports whether a healthy member has left, and no member remains.
+// unconfirmed returns the members that have not been heard from since their last assignment.
+func (w *memberWatch) unconfirmed() (members []*watchedMember) {
+	for _, m := range w.members {
+		if m.isPresent() && m.survivedEpoch != m.last.Epoch && !slices.Contains(w.stalled, m.last.ID) {
+			members = append(members, m)
+		}
+	}
+	return members
+}
+
+// silent returns the unconfirmed members that have missed a heartbeat. They may have ended without leaving.
+func (w *memberWatch) silent() []*watchedMember {
+	return slices.DeleteFunc(w.unconfirmed(), func(m *watchedMember) bool {
+		// Clients send at least three heartbeats in a session.
+		interval := time.Duration(m.last.SessionTimeout) * time.Millisecond / 3
+		return m.last.LastSeen.IsZero() || time.Since(m.last.LastSeen) < max(interval, removalHintAfter)
+	})
+}
+
+// hasLostAll reports whether a healthy member has left or fallen silent, and no other remains.
 func (w *memberWatch) hasLostAll() bool {
-	return len(w.missing()) > 0 && !slices.ContainsFunc(w.members, (*watchedMember).isPresent)
+	silent := w.silent()
+	remains := func(m *watchedMember) bool { return m.isPresent() && !slices.Contains(silent, m) }
+	hasLostAny := len(silent) > 0 || len(w.missing()) > 0
+	return hasLostAny && !slices.ContainsFunc(w.members, remains)
 }
 
 // isSettled reports whether nothing about the members is worth waiting for.
 func (w *memberWatch) isSettled() bool {
 	mayReturn := func(m *watchedMember) bool { return time.Since(m.leftAt) < rejoinGrace }
-	mayHaveFailed := func(m *watchedMember) bool {
-		return m.isPresent() && m.survivedEpoch != m.last.Epoch && !slices.Contains(w.stalled, m.last.ID)
-	}
-	return !w.hasLostAll() && !slices.ContainsFunc(w.missing(), mayReturn) &&
-		!slices.ContainsFunc(w.members, mayHaveFailed)
+	return len(w.unconfirmed()) == 0 && !w.hasLostAll() && !slices.ContainsFunc(w.missing(), mayReturn)
 }
 
-func (w *memberWatch) missingNames() string {
+func namesOf(members []*watchedMember) string {
 	var names []group.MemberName
-	for _, m := range w.missing() {
+	for _, m := range members {
 		names = append(names, m.last.MemberName)
 	}
 	return memberNames(names)
@@ -177,16 +195,23 @@ func (w *memberWatch) missingNames() string {
 
 // announceMissing prints which members a command waits for after it has taken effect.
 func (p *progress) announceMissing(w *memberWatch) {
-	if len(w.missing()) > 0 {
-		p.announce("missing", "waiting for "+w.missingNames()+" to rejoin; restart any that has stopped")
+	if silent := w.silent(); len(silent) > 0 {
+		p.announce("silent", "waiting for a heartbeat from "+namesOf(silent))
+	}
+	if missing := w.missing(); len(missing) > 0 {
+		p.announce("missing", "waiting for "+namesOf(missing)+" to rejoin; restart any that has stopped")
 	}
 }
 
 // printMissing starts a command's result with the members that it has lost, if any.
 func (p *progress) printMissing(w *memberWatch) {
-	if len(w.missing()) > 0 {
-		phrase.Fprintf(p.invocation.Stdout, "%s left the group during the %s, and did not return. "+
-			"Check the application's log, and restart it.\n", w.missingNames(), w.action)
+	const advice = "Check the application's log, and restart it if it has stopped."
+	out := p.invocation.Stdout
+	if missing := w.missing(); len(missing) > 0 {
+		phrase.Fprintf(out, "%s left the group during the %s, and has not returned. %s\n", namesOf(missing), w.action, advice)
+	}
+	if silent := w.silent(); len(silent) > 0 {
+		phrase.Fprintf(out, "%s has sent no heartbeat since the %s. %s\n", namesOf(silent), w.action, advice)
 	}
 }
 
