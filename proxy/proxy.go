@@ -130,6 +130,9 @@ type Proxy struct {
 	logger         *slog.Logger
 	warnings       tracing.Warnings
 
+	// started is part of every session id. It lets the coordinator recognize members whose sidecar has restarted.
+	started time.Time
+
 	listenHost    string
 	advertiseHost string
 	basePort      int // port of the bootstrap listener; 0 if ports are ephemeral
@@ -180,6 +183,7 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 		metrics:    metrics,
 		logger:     config.Logger,
 		warnings:   tracing.Warnings{Logger: config.Logger},
+		started:    time.Now(),
 		conns:      map[*conn]struct{}{},
 		connClosed: make(chan struct{}, 1),
 		rebind:     make(chan struct{}, 1),

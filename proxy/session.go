@@ -14,9 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// processStart is part of every session id. It lets the coordinator recognize members whose sidecar has restarted.
-var processStart = time.Now()
-
 // session is a client connection as the coordinator sees it: an ordered sequence of group requests. Requests are queued
 // while no coordinator is active. Those that a coordinator returns unanswered are resent in order, ahead of newer ones.
 type session struct {
@@ -46,7 +43,7 @@ func (s *session) init(p *Proxy, listenerNode int32, host string, wake func(), c
 	s.clientGone = clientGone
 	s.listenerNode = listenerNode
 	s.client.Host = host
-	s.client.Session = core.Session(uuid.New()).WithStart(processStart)
+	s.client.Session = core.Session(uuid.New()).WithStart(p.started)
 }
 
 // submit queues a request and sends it if a coordinator is active. frame has no size prefix. The call frees the
