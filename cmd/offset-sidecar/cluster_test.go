@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
@@ -24,7 +23,7 @@ func TestThreeSidecarsBootstrapCommitLoseTwoAndRecover(t *testing.T) {
 
 		active := cluster.Active()
 		lostCluster := active.Sidecar.Status().ClusterID
-		followers := slices.DeleteFunc(cluster.Running(), func(p *sidecartest.Pod) bool { return p == active })
+		followers := cluster.Except(active)
 		survivor := followers[0]
 		for _, lost := range []*sidecartest.Pod{active, followers[1]} {
 			lost.Kill()

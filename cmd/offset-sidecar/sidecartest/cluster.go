@@ -191,7 +191,8 @@ func (p *Pod) Kill() {
 	if err := p.Sidecar.Close(); err != nil {
 		p.cluster.t.Errorf("closing the sidecar of %s: %v", p.Name, err)
 	}
-	p.Stop()
+	p.process.kill(p.cluster.t)
+	p.Sidecar = nil
 }
 
 // Delete removes a pod whose sidecar has stopped, with its data directory. If the test has failed, it prints the log.

@@ -2,9 +2,11 @@ package sidecartest
 
 import (
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -30,6 +32,7 @@ type Invocation struct {
 	ready     chan *daemon.Sidecar
 	code      chan int
 	terminate sync.Once
+	isKilled  atomic.Bool
 	hasExited bool
 }
 
@@ -78,6 +81,7 @@ func (program Program) start(host hostnet.Host, vars map[string]string, env, arg
 		Signals: i.Signals,
 		Exit:    func(code int) { i.code <- code },
 		OnReady: func(s *daemon.Sidecar) { i.ready <- s },
+		OnDrain: i.exitIfKilled,
 	})
 	subcommands := p.Subcommands
 	p.Subcommands = func(p *subcommand.Program) []*cli.Command {
@@ -170,6 +174,22 @@ func (i *Invocation) AwaitReady(t *testing.T) *daemon.Sidecar {
 // Terminate sends SIGTERM, once.
 func (i *Invocation) Terminate() {
 	i.terminate.Do(func() { i.Signals <- syscall.SIGTERM })
+}
+
+// kill ends the program without the steps of a shutdown, in which a closed sidecar would wait for --max-drain.
+func (i *Invocation) kill(t *testing.T) {
+	t.Helper()
+	i.isKilled.Store(true)
+	i.Terminate()
+	i.Wait(t)
+}
+
+// exitIfKilled runs in the program's main goroutine when a shutdown starts.
+func (i *Invocation) exitIfKilled() {
+	if i.isKilled.Load() {
+		i.code <- 128 + int(syscall.SIGKILL)
+		runtime.Goexit()
+	}
 }
 
 // Stop sends SIGTERM and waits for a clean exit, unless Wait has seen the program exit.
