@@ -1,49 +1,33 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/internal/wait"
-	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// checkHistory compares 'groups history' with the commits that the application has made.
-func (a *aging) checkHistory() {
-	for partition := range agingPartitions {
+// checkHistory compares 'groups history' with the commits that an application has made.
+func (a *aging) checkHistory(app *application) {
+	for partition := range groupPartitions {
 		var acknowledged []commitLog
-		a.app.update(partition, func(p *partitionLog) { acknowledged = slices.Clone(p.commits) })
+		app.update(partition, func(p *partitionLog) { acknowledged = slices.Clone(p.commits) })
 
-		history := a.history(partition)
-		a.app.update(partition, func(p *partitionLog) {
+		history := app.history(a.anyPod(), partition)
+		app.update(partition, func(p *partitionLog) {
 			for _, kept := range history {
 				if !p.known[kept.Offset] {
-					a.t.Fatalf("the history of partition %d has %+v, which nobody has committed", partition, kept)
+					a.t.Fatalf("the history of %s has %+v, which nobody has committed", app.selection(partition), kept)
 				}
 			}
 		})
 		for _, commit := range acknowledged {
 			if err := checkKept(history, commit); err != nil {
-				a.t.Fatalf("after %v, the history of partition %d %v", a.age(), partition, err)
+				a.t.Fatalf("after %v, the history of %s %v", a.age(), app.selection(partition), err)
 			}
 		}
 	}
-}
-
-// history returns a partition's commits, oldest first.
-func (a *aging) history(partition int) []group.Commit {
-	out := a.anyPod().Output("groups", "history", agingGroup, "--topic", fmt.Sprintf("%s:%d", agingTopic, partition),
-		"--source", "sidecars", "--output", "json")
-	var history lag.CommitHistory
-	if err := json.Unmarshal([]byte(out), &history); err != nil || history.More > 0 {
-		a.t.Fatalf("want a complete history, got %d omitted commits and %v", history.More, err)
-	}
-	slices.Reverse(history.Commits)
-	return history.Commits
 }
 
 // checkKept checks the promise of the history: every commit for ten minutes, one per minute for a day, and then one per
@@ -81,30 +65,9 @@ func checkKept(history []group.Commit, commit commitLog) error {
 }
 
 // checkFinalOffsets stops the producer. Every sidecar and Kafka itself must then have the end offsets.
-func (a *aging) checkFinalOffsets() {
-	a.app.stopProducer()
-	a.app.awaitCommits(0)
-	want := ""
-	for partition, end := range a.app.ends() {
-		want += fmt.Sprintf("%s,%s,%d,%d\n", agingGroup, agingTopic, partition, end)
-	}
-
-	for _, pod := range a.Pods {
-		if got := pod.Output("groups", "export"); got != want {
-			a.t.Errorf("the offsets in %s are\n%swant\n%s", pod.Name, got, want)
-		}
-	}
-
-	kafka := kadm.NewClient(a.KafkaClient())
-	wait.NoError(a.t, func() error {
-		offsets, err := kafka.FetchOffsets(a.t.Context(), agingGroup)
-		got := ""
-		for _, o := range offsets.Sorted() {
-			got += fmt.Sprintf("%s,%s,%d,%d\n", agingGroup, o.Topic, o.Partition, o.At)
-		}
-		if got != want {
-			return fmt.Errorf("the offsets in Kafka are\n%swant\n%s(%v)", got, want, err)
-		}
-		return nil
-	})
+func (a *application) checkFinalOffsets() {
+	a.stopProducer()
+	a.awaitCommits(0)
+	a.expectOffsets(a.ends())
+	a.awaitOffsetsInKafka(a.ends())
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 )
 
-// Three pods with a consumer each live through rounds of events, in an order and at times that the seed chooses. Goroutine
-// scheduling still varies, so a failure may take a few runs to replay. The later rounds replace no sidecar, which would
-// hide what it has leaked.
+// Three pods, each with a classic and a KIP-848 consumer, live through rounds of events, in an order and at times that
+// the seed chooses. Goroutine scheduling still varies, so a failure may take a few runs to replay. The later rounds
+// replace no sidecar, which would hide what it has leaked.
 //
 // This test is not parallel, because it measures the goroutines and the heap of the process.
 func TestClusterAges(t *testing.T) {
@@ -41,7 +41,9 @@ func TestClusterAges(t *testing.T) {
 				a.play(events[i])
 			}
 
-			a.checkHistory()
+			for _, app := range a.apps {
+				a.checkHistory(app)
+			}
 			now := a.measure()
 			t.Logf("after %v: %v", a.age(), now)
 			if round == 0 {
@@ -49,7 +51,9 @@ func TestClusterAges(t *testing.T) {
 			}
 			a.checkBounds(young, now)
 		}
-		a.checkFinalOffsets()
+		for _, app := range a.apps {
+			app.checkFinalOffsets()
+		}
 	})
 }
 
@@ -63,9 +67,9 @@ type event struct {
 var harmlessEvents = []event{
 	{"the active sidecar loses its peers", (*aging).cutActiveFromPeers},
 	{"a pod loses the network", (*aging).isolatePod},
-	{"a consumer restarts", (*aging).restartConsumer},
-	{"a partition is paused", (*aging).pause},
-	{"a partition is rewound", (*aging).rewind},
+	{"a pod's consumers restart", (*aging).restartConsumers},
+	{"each group has a partition paused", (*aging).pause},
+	{"each group has a partition rewound", (*aging).rewind},
 }
 
 var replacingEvents = []event{
@@ -74,12 +78,12 @@ var replacingEvents = []event{
 	{"two pods are lost with their disks", (*aging).loseMajority},
 }
 
-// aging is a cluster and its application.
+// aging is a cluster and its applications.
 type aging struct {
 	*sidecartest.Cluster
 	t       *testing.T
 	random  *rand.Rand
-	app     *application
+	apps    []*application // one for each protocol
 	started time.Time
 	story   []string
 }
@@ -92,10 +96,13 @@ func startAging(t *testing.T, seed uint64, lifetime time.Duration) *aging {
 		}
 	})
 
-	// The fake clock stands still during an fsync, which would only cost real time.
-	a.Cluster = program.StartCluster(t, 3, "--fsync", "never")
-	a.app = startApplication(t, a.Cluster, lifetime)
-	a.app.awaitProgress()
+	a.Cluster = program.StartCluster(t, 3)
+	for _, protocol := range groupProtocols {
+		app := startApplication(t, a.Cluster, protocol)
+		app.reserve(lifetime)
+		app.allowOverlap()
+		a.apps = append(a.apps, app)
+	}
 	return a
 }
 
@@ -107,12 +114,14 @@ func (a *aging) upTo(limit time.Duration) time.Duration {
 
 func (a *aging) anyPod() *sidecartest.Pod { return a.Pods[a.random.IntN(len(a.Pods))] }
 
-// play runs an event, and waits until the cluster and the application have got over it.
+// play runs an event, and waits until the cluster and the applications have got over it.
 func (a *aging) play(e event) {
 	a.story = append(a.story, time.Now().Format(time.DateTime)+" "+e.name)
 	e.happen(a)
 	a.AwaitHealthy()
-	a.app.awaitProgress()
+	for _, app := range a.apps {
+		app.awaitProgress()
+	}
 	if a.t.Failed() {
 		a.t.FailNow()
 	}
@@ -120,12 +129,7 @@ func (a *aging) play(e event) {
 
 func (a *aging) cutActiveFromPeers() {
 	old := a.Active()
-	for _, peer := range a.Pods {
-		if peer != old {
-			a.Network.SetLink(old.Host, peer.Host, memnet.Link{Cut: true})
-			a.Network.SetLink(peer.Host, old.Host, memnet.Link{Cut: true})
-		}
-	}
+	a.Split(old, a.Except(old)...)
 	time.Sleep(10 * time.Second)
 	if a.Active() == old {
 		a.t.Errorf("%s is still active 10s after it lost its peers, want a failover", old.Name)
@@ -140,54 +144,58 @@ func (a *aging) isolatePod() {
 	a.Network.Heal()
 }
 
-func (a *aging) restartConsumer() {
+func (a *aging) startConsumers(pod *sidecartest.Pod) {
+	for _, app := range a.apps {
+		app.startConsumer(pod)
+	}
+}
+
+func (a *aging) stopConsumers(pod *sidecartest.Pod) {
+	for _, app := range a.apps {
+		app.stopConsumer(pod)
+	}
+}
+
+func (a *aging) restartConsumers() {
 	pod := a.anyPod()
-	a.app.stopConsumer(pod)
+	a.stopConsumers(pod)
 	time.Sleep(a.upTo(10 * time.Second))
-	a.app.startConsumer(pod)
+	a.startConsumers(pod)
 }
 
 func (a *aging) pause() {
-	partition := a.random.IntN(agingPartitions)
-	selection := fmt.Sprintf("%s:%d", agingTopic, partition)
-	a.anyPod().Output("groups", "pause", agingGroup, "--topic", selection, "--execute")
-	a.app.update(partition, func(p *partitionLog) { p.isPaused = true })
+	for _, app := range a.apps {
+		app.pause(a.anyPod(), a.random.IntN(groupPartitions))
+	}
 
-	// The pause must outlast a rebalance.
-	a.restartConsumer()
+	// The pauses must outlast a rebalance.
+	a.restartConsumers()
 	time.Sleep(produceInterval + a.upTo(time.Minute))
 
-	a.app.update(partition, func(p *partitionLog) { p.isPaused = false })
-	a.anyPod().Output("groups", "resume", agingGroup, "--execute")
+	for _, app := range a.apps {
+		app.resume(a.anyPod())
+	}
 }
 
 func (a *aging) rewind() {
-	partition := a.random.IntN(agingPartitions)
-	var target int64
-	a.app.update(partition, func(p *partitionLog) {
-		target = max(p.acknowledged-1-a.random.Int64N(maxRewind), 0)
-		p.rewindTo = &target
-		p.known[target] = true
-	})
-
-	a.anyPod().Output("groups", "seek", agingGroup, "--topic", fmt.Sprintf("%s:%d", agingTopic, partition),
-		"--to", fmt.Sprint(target), "--live", "--execute")
-	a.app.update(partition, func(p *partitionLog) {
-		if p.rewindTo != nil {
-			a.t.Fatalf("the seek of partition %d has finished, but no consumer has started at %d", partition, target)
+	for _, app := range a.apps {
+		seek := app.planRewind(a.random.IntN(groupPartitions), 1+a.random.Int64N(maxRewind))
+		a.anyPod().Output(append(seek, "--live")...)
+		if err := app.checkRewound(); err != nil {
+			a.t.Fatalf("the seek has finished, but %v", err)
 		}
-	})
+	}
 }
 
-// rollOut replaces each pod as a Deployment does: the new one first, and then the old one's application and sidecar.
+// rollOut replaces each pod as a Deployment does: the new one first, and then the old one's consumers and sidecar.
 func (a *aging) rollOut() {
 	for _, old := range slices.Clone(a.Pods) {
-		a.app.startConsumer(a.AddPod())
+		a.startConsumers(a.AddPod())
 		a.AwaitHealthy()
 		time.Sleep(a.upTo(15 * time.Second))
 
 		old.Output("handover")
-		a.app.stopConsumer(old)
+		a.stopConsumers(old)
 		old.Stop()
 		old.Delete()
 	}
@@ -198,28 +206,24 @@ func (a *aging) crashActive() {
 	a.kill(pod)
 	time.Sleep(a.upTo(time.Minute))
 	pod.Start()
-	a.app.startConsumer(pod)
+	a.startConsumers(pod)
 }
 
 func (a *aging) loseMajority() {
-	survivor := a.anyPod()
-	lost := slices.DeleteFunc(slices.Clone(a.Pods), func(p *sidecartest.Pod) bool { return p == survivor })
+	lost := a.Except(a.anyPod())
 	a.kill(lost...)
 	time.Sleep(a.upTo(time.Minute))
 	for _, pod := range lost {
 		pod.Delete()
-		a.app.startConsumer(a.AddPod())
+		a.startConsumers(a.AddPod())
 	}
 }
 
-// kill makes pods crash at the same instant.
+// kill makes pods crash at the same instant, with their consumers.
 func (a *aging) kill(pods ...*sidecartest.Pod) {
+	a.Kill(pods...)
 	for _, pod := range pods {
-		pod.Host.Down()
-	}
-	for _, pod := range pods {
-		pod.Kill()
-		a.app.stopConsumer(pod)
+		a.stopConsumers(pod)
 	}
 }
 
@@ -234,7 +238,7 @@ func (u usage) String() string {
 	return fmt.Sprintf("%d goroutines, %d KiB of heap, %d KiB on disk", u.goroutines, u.heap>>10, u.disk>>10)
 }
 
-// The limits for three sidecars with one small group.
+// The limits for three sidecars with two small groups.
 const (
 	maxGoroutineGrowth = 30
 	maxHeapGrowth      = 16 << 20 // mostly the buffers of raft's pooled connections, which failovers open
