@@ -1,0 +1,142 @@
+package main
+
+import (
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// Each loss starts with the offset 1 in the sidecars and in Kafka, and commits 2 once the first sidecars serve again.
+func TestSidecarsFormOneClusterAfterAnyLoss(t *testing.T) {
+	t.Parallel()
+	losses := map[string]func(c *sidecartest.Cluster, commit func(*sidecartest.Pod)){
+		"the active sidecar is the only survivor": func(c *sidecartest.Cluster, commit func(*sidecartest.Pod)) {
+			survivor := c.Active()
+			c.Destroy(c.Except(survivor)...)
+			commit(survivor)
+		},
+		"every disk is lost": func(c *sidecartest.Cluster, commit func(*sidecartest.Pod)) {
+			c.Destroy(c.Pods...)
+			c.Replenish(3)
+			commit(c.Pods[0])
+		},
+		"one disk returns before the replacements": func(c *sidecartest.Cluster, commit func(*sidecartest.Pod)) {
+			c.Kill(c.Pods...)
+			c.Destroy(c.Pods[1:]...)
+			c.Pods[0].Start()
+			c.Replenish(3)
+			commit(c.Pods[1])
+		},
+		"one disk returns after the replacements": func(c *sidecartest.Cluster, commit func(*sidecartest.Pod)) {
+			c.Kill(c.Pods...)
+			c.Destroy(c.Pods[1:]...)
+			c.Replenish(3)
+			commit(c.Pods[1])
+			c.Pods[0].Start()
+		},
+		"the majority returns after a recovery": func(c *sidecartest.Cluster, commit func(*sidecartest.Pod)) {
+			active := c.Active()
+			survivor := c.Except(active)[0]
+			for _, pod := range c.Except(survivor) {
+				c.Split(survivor, pod)
+				c.Network.SetLink(pod.Host, c.KafkaHost, memnet.Link{Cut: true})
+			}
+			commit(survivor)
+			c.Network.Heal()
+		},
+	}
+
+	for name, lose := range losses {
+		runOnCluster(t, name, func(t *testing.T, cluster *sidecartest.Cluster) {
+			g := newConsumerGroup(t, cluster, classicProtocol)
+			g.awaitCommit(cluster.Pods[0], 1)
+			g.awaitOffsetsInKafka(allAt(1))
+
+			lose(cluster, func(pod *sidecartest.Pod) { g.awaitCommit(pod, 2) })
+			cluster.Replenish(3)
+			g.expectOffsets(allAt(2))
+
+			// There is no second cluster if each sidecar sees the commits of every other one.
+			for i, pod := range cluster.Pods {
+				offset := int64(3 + i)
+				g.awaitCommit(pod, offset)
+				g.expectOffsets(allAt(offset))
+				g.awaitOffsetsInKafka(allAt(offset))
+			}
+		})
+	}
+}
+
+// awaitCommit commits an offset in a pod without joining the group, and retries until that succeeds.
+func (g *consumerGroup) awaitCommit(pod *sidecartest.Pod, offset int64) {
+	g.t.Helper()
+	client := pod.Client()
+	defer client.Close()
+	wait.NoError(g.t, func() error { return g.commitWithoutJoining(kadm.NewClient(client), allAt(offset)) })
+}
+
+// losePods replaces every pod, so that only Kafka has the offsets. The application must have no consumers.
+func losePods(cluster *sidecartest.Cluster) {
+	cluster.Destroy(cluster.Pods...)
+	cluster.Replenish(3)
+}
+
+// mirrorTime is how long a commit may take to reach Kafka.
+const mirrorTime = time.Second
+
+// The producer continues while the pods are gone, and the consumers would start at the end without an offset.
+func TestNoRecordIsSkippedWhenEveryDiskIsLost(t *testing.T) {
+	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
+		app := startApplication(t, cluster, protocol)
+		resume := func() {
+			losePods(cluster)
+			app.startConsumers()
+			app.awaitProgress()
+		}
+
+		app.stopConsumers()
+		time.Sleep(mirrorTime)
+		resume()
+
+		// Sidecars that stop in good order have no need of mirrorTime.
+		app.stopConsumers()
+		for _, pod := range cluster.Pods {
+			pod.Stop()
+		}
+		resume()
+
+		// Nor has a rewind whose command has returned.
+		app.stopConsumers()
+		time.Sleep(mirrorTime)
+		cluster.Pods[0].Output(app.planRewind(0, 2)...)
+		resume()
+		if err := app.checkRewound(); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+func TestPauseAndResumeOutlastEveryDisk(t *testing.T) {
+	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
+		app := startApplication(t, cluster, protocol)
+		replacePods := func() {
+			app.stopConsumers()
+			time.Sleep(mirrorTime)
+			losePods(cluster)
+			app.startConsumers()
+			app.awaitProgress()
+		}
+
+		// The second loss shows that the new sidecars have left the pause in Kafka.
+		app.pause(cluster.Pods[0], 3)
+		replacePods()
+		replacePods()
+
+		app.resume(cluster.Pods[0])
+		replacePods()
+	})
+}
