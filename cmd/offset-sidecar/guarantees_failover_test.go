@@ -1,7 +1,8 @@
 package main
 
 import (
-	"fmt"
+	"crypto/rand"
+	"encoding/base64"
 	"reflect"
 	"slices"
 	"testing"
@@ -236,10 +237,12 @@ func outgrowRaftLog(t *testing.T, pod *sidecartest.Pod) {
 		t.Fatal(err)
 	}
 
-	for i := range logBytes / partitions / metadataBytes {
-		metadata := fmt.Sprintf("%0*d", metadataBytes, i)
+	noise := make([]byte, base64.StdEncoding.DecodedLen(metadataBytes)) // which the log cannot compress
+	for range logBytes / partitions / metadataBytes {
 		var offsets kadm.Offsets
 		for partition := range int32(partitions) {
+			_, _ = rand.Read(noise)
+			metadata := base64.StdEncoding.EncodeToString(noise)
 			offsets.Add(kadm.Offset{Topic: "filler", Partition: partition, LeaderEpoch: -1, Metadata: metadata})
 		}
 		if err := admin.CommitAllOffsets(t.Context(), "filler", offsets); err != nil {

@@ -89,7 +89,6 @@ func (a *application) migrate(command string, fault func()) {
 
 	// The fault may cancel the migration.
 	if first.Wait(a.t) != 0 {
-		a.t.Log("RETRY", first.Stdout.String(), first.Stderr.String())
 		pod.Output(command, a.name, "--execute")
 	}
 	a.awaitBalance()
