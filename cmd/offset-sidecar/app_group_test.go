@@ -24,6 +24,13 @@ import (
 
 const groupPartitions = 6
 
+// These follow from the defaults of franz-go and of the sidecars.
+const (
+	sessionTimeout = 45 * time.Second
+	heartbeatTime  = 5 * time.Second // within which each member has sent one
+	mirrorTime     = time.Second     // within which a commit has reached Kafka
+)
+
 // groupProtocol is how the members of a group rebalance.
 type groupProtocol struct {
 	name      string
@@ -152,6 +159,7 @@ func (g *consumerGroup) revoke(member string, partitions []int32) {
 }
 
 func (g *consumerGroup) errorf(partition int, format string, args ...any) {
+	g.t.Helper()
 	g.t.Errorf("at %s, partition %d of %s %s",
 		time.Now().Format(time.DateTime), partition, g.name, fmt.Sprintf(format, args...))
 }
@@ -175,29 +183,25 @@ func (g *consumerGroup) memberState(pod *sidecartest.Pod) string {
 		id, generation, partitions, g.changes[pod.Name])
 }
 
-// expectNoRebalance runs during, and checks that the members in the pods have noticed no rebalance by the time at which
-// a session would have expired.
-func (g *consumerGroup) expectNoRebalance(pods []*sidecartest.Pod, during func()) {
+// expectNoRebalance runs fault, and checks that the members in the pods notice no rebalance. It waits until the others
+// have had time to rejoin, and a session that the fault has interrupted would have expired.
+func (g *consumerGroup) expectNoRebalance(pods []*sidecartest.Pod, fault func()) {
 	g.t.Helper()
 	before := map[*sidecartest.Pod]string{}
 	for _, pod := range pods {
 		before[pod] = g.memberState(pod)
 	}
 
-	during()
-	time.Sleep(sessionTimeout + heartbeatTime)
+	sessionsEnd := time.Now().Add(sessionTimeout)
+	fault()
+	time.Sleep(max(time.Until(sessionsEnd), heartbeatTime) + 2*heartbeatTime)
+
 	for _, pod := range pods {
 		if after := g.memberState(pod); after != before[pod] {
 			g.t.Fatalf("the member in %s has rebalanced: it was %s, and is %s", pod.Name, before[pod], after)
 		}
 	}
 }
-
-// The defaults of franz-go and of the sidecars.
-const (
-	sessionTimeout = 45 * time.Second
-	heartbeatTime  = 5 * time.Second // within which each member has sent one
-)
 
 // awaitBalance waits until the members have equal shares of the partitions, and know the current generation.
 func (g *consumerGroup) awaitBalance() {
@@ -302,6 +306,14 @@ func (g *consumerGroup) commitWithoutJoining(client *kadm.Client, offsets groupO
 		request.AddOffset(g.name, int32(partition), offset, -1)
 	}
 	return client.CommitAllOffsets(g.t.Context(), g.name, request)
+}
+
+// awaitCommit commits an offset in a pod without joining the group, and retries until that succeeds.
+func (g *consumerGroup) awaitCommit(pod *sidecartest.Pod, offset int64) {
+	g.t.Helper()
+	client := pod.Client()
+	defer client.Close()
+	wait.NoError(g.t, func() error { return g.commitWithoutJoining(kadm.NewClient(client), allAt(offset)) })
 }
 
 // expectProtocol checks that the members have not fallen back to another protocol.

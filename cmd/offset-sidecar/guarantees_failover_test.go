@@ -147,7 +147,7 @@ func TestLateCommitDoesNotUndoASeekAfterAFailover(t *testing.T) {
 func TestPausesAndTheirSeeksOutlastFailovers(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
 		const rewound, timed = 0, 1
-		const pauseTime = 2 * time.Minute
+		const pauseTime = 90 * time.Second
 		app := startApplication(t, cluster, protocol)
 		pod := cluster.Pods[0]
 

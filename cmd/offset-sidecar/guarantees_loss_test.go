@@ -6,8 +6,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
-	"github.com/offset-sidecar/offset-sidecar/internal/wait"
-	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // Each loss starts with the offset 1 in the sidecars and in Kafka, and commits 2 once the first sidecars serve again.
@@ -71,22 +69,11 @@ func TestSidecarsFormOneClusterAfterAnyLoss(t *testing.T) {
 	}
 }
 
-// awaitCommit commits an offset in a pod without joining the group, and retries until that succeeds.
-func (g *consumerGroup) awaitCommit(pod *sidecartest.Pod, offset int64) {
-	g.t.Helper()
-	client := pod.Client()
-	defer client.Close()
-	wait.NoError(g.t, func() error { return g.commitWithoutJoining(kadm.NewClient(client), allAt(offset)) })
-}
-
 // losePods replaces every pod, so that only Kafka has the offsets. The application must have no consumers.
 func losePods(cluster *sidecartest.Cluster) {
 	cluster.Destroy(cluster.Pods...)
 	cluster.Replenish(3)
 }
-
-// mirrorTime is how long a commit may take to reach Kafka.
-const mirrorTime = time.Second
 
 // The producer continues while the pods are gone, and the consumers would start at the end without an offset.
 func TestNoRecordIsSkippedWhenEveryDiskIsLost(t *testing.T) {
@@ -102,14 +89,14 @@ func TestNoRecordIsSkippedWhenEveryDiskIsLost(t *testing.T) {
 		time.Sleep(mirrorTime)
 		resume()
 
-		// Sidecars that stop in good order have no need of mirrorTime.
+		// Sidecars that stop cleanly copy the last commits before they exit.
 		app.stopConsumers()
 		for _, pod := range cluster.Pods {
 			pod.Stop()
 		}
 		resume()
 
-		// Nor has a rewind whose command has returned.
+		// A rewind is in Kafka by the time that its command returns.
 		app.stopConsumers()
 		time.Sleep(mirrorTime)
 		cluster.Pods[0].Output(app.planRewind(0, 2)...)

@@ -36,7 +36,7 @@ func TestGroupCommitsAndRebalancesWhileKafkaIsDown(t *testing.T) {
 		commit()
 		rebalance(cluster.Pods[0])
 
-		time.Sleep(90 * time.Second)
+		time.Sleep(40 * time.Second)
 		commit()
 		rebalance(cluster.Pods[1])
 

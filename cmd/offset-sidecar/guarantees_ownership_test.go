@@ -79,18 +79,15 @@ func TestMigrationsSkipNoRecordAndShareNoPartition(t *testing.T) {
 func (a *application) migrate(command string, fault func()) {
 	a.t.Helper()
 	pod := a.cluster.Except(a.cluster.Active())[0]
-	var first *sidecartest.Invocation
+	var migration *sidecartest.Invocation
 	a.whileBusy(pod, func() {
-		first = pod.Command(command, a.name, "--execute")
+		migration = pod.Command(command, a.name, "--execute")
 		time.Sleep(heartbeatTime)
 		fault()
 		time.Sleep(heartbeatTime)
 	})
 
-	// The fault may cancel the migration.
-	if first.Wait(a.t) != 0 {
-		pod.Output(command, a.name, "--execute")
-	}
+	migration.AwaitCleanExit(a.t)
 	a.awaitBalance()
 	a.awaitProgress()
 }
@@ -153,7 +150,7 @@ func TestGroupResumesAtAResetMadeInKafka(t *testing.T) {
 			for _, pod := range cluster.Except(cluster.Running()...) {
 				pod.Start()
 			}
-			time.Sleep(30 * time.Second)
+			time.Sleep(15 * time.Second)
 			if err := app.checkOffsets(app.kafka, earlier); err != nil {
 				t.Fatalf("the sidecars have overwritten the reset: %v", err)
 			}

@@ -55,7 +55,7 @@ func TestPauseSkipsNoRecordAfterEveryDiskIsLost(t *testing.T) {
 		cluster := program.StartCluster(t, 3)
 		g := startQuietGroup(t, cluster, classicProtocol)
 		old := cluster.Pods[0]
-		old.Output("groups", "pause", g.name, "--topic", g.name+":0,1,2", "--until", "2m", "--execute")
+		old.Output("groups", "pause", g.name, "--topic", g.name+":0,1,2", "--until", "1m", "--execute")
 		cluster.Destroy(cluster.Pods...)
 		g.leave(old)
 		g.produce(groupOffsets{committedPartition: 10, emptyPartition: 10, shortPartition: 10})
@@ -110,7 +110,8 @@ func (g quietGroup) poll(member *kgo.Client) []*kgo.Record {
 	return member.PollFetches(ctx).Records()
 }
 
-// expectFirstRecords checks the offset of the next record that the member in a pod gets in each partition.
+// expectFirstRecords checks the offset of the next record that the member in a pod gets in each partition, with
+// -1 for none.
 func (g quietGroup) expectFirstRecords(pod *sidecartest.Pod, want groupOffsets) {
 	g.t.Helper()
 	got := allAt(-1)

@@ -59,7 +59,7 @@ func TestGuaranteeCheckRejectsTestsThatCIMayNotRun(t *testing.T) {
 			"docs/guarantees.md": guaranteesHeader + "\n|---|---|---|\n| It works. | | " + c.cell + " |\n",
 			"e2e/rig/rig.go":     "package rig\nfunc LongOnly(t *testing.T) { t.Skip() }",
 			"p/slow_test.go":     "//go:build full\n\npackage p\nfunc TestSlow(t *testing.T) {}",
-			"p/helpers_test.go":  "package p\nfunc needsRoot(t T) { rig.LongOnly(t) }\nfunc (f F) needsDisk() { f.t.Skip() }",
+			"p/helpers_test.go":  "package p\nfunc needsRoot(t T) { rig.LongOnly(t) }\nfunc (F) needsDisk() { t.Skip() }",
 			c.file:               c.source,
 		})
 		if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
