@@ -243,9 +243,9 @@ const (
 	maxGoroutineGrowth = 30
 	maxHeapGrowth      = 16 << 20 // mostly the buffers of raft's pooled connections, which failovers open
 
-	// maxDisk adds up, in MiB, the ballast, badger's files of a fixed size, the five tables that it collects before it
-	// compacts them, and the result. Usage rises and falls below that.
-	maxDisk = (32 + 16 + 5*8 + 8) << 20
+	// maxDisk adds up, in MiB, the ballast, the two journal files, badger's files of a fixed size, the five tables that
+	// it collects before it compacts them, and the result. Usage rises and falls below that.
+	maxDisk = (32 + 2*4 + 16 + 5*8 + 8) << 20
 )
 
 func (a *aging) measure() usage {
