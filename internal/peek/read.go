@@ -29,6 +29,9 @@ const (
 	Open    = "open" // in or behind an open transaction
 )
 
+// ErrPastEnd is wrapped by the error for an offset that the log has not reached.
+var ErrPastEnd = errors.New("it is past the end of the log")
+
 // Query selects records.
 type Query struct {
 	Topic       string
@@ -171,7 +174,7 @@ func (r *reader) fetch(ctx context.Context, isolation int8) (*kmsg.FetchResponse
 
 	fetched := &resp.Topics[0].Partitions[0]
 	if fetched.ErrorCode == kerr.OffsetOutOfRange.Code {
-		return nil, errors.New("it is past the end of the log")
+		return nil, ErrPastEnd
 	}
 	return fetched, kerr.ErrorForCode(fetched.ErrorCode)
 }

@@ -106,6 +106,10 @@ func transferCommands(p *subcommand.Program) []*cli.Command {
 		Name:  "from-config",
 		Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --from",
 	}
+	trustOffsets := &cli.BoolFlag{
+		Name:  "trust-offsets",
+		Usage: "import the offsets even if other records are at them, and without a warning if that cannot be checked",
+	}
 
 	return []*cli.Command{
 		withPartialSuccessHelp(p.NewCommand("export",
@@ -113,7 +117,7 @@ func transferCommands(p *subcommand.Program) []*cli.Command {
 			groupsExport, []cli.Flag{patterns, file, format}, addressFlags())),
 		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
 			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
-			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat},
+			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat, trustOffsets},
 			addressFlags(), audit.Flags(), liveFlags())),
 	}
 }

@@ -16,6 +16,8 @@
 //
 // If one group or partition fails, it is reported and the others are still processed (skipped.go).
 //
+// An import from another cluster first compares the records at its offsets (importcheck.go).
+//
 // An undo (undoplan.go) takes each offset from the sidecars' history or from Kafka's (undomerge.go), and refuses a time
 // that neither covers (undogaps.go).
 //

@@ -2,6 +2,7 @@ package groups
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -29,12 +30,15 @@ func groupsImport(c *subcommand.Invocation) error {
 		return err
 	}
 
-	read := readImportFile
 	if isFromCluster {
-		read = readImportCluster
+		return importCluster(c)
 	}
+	return importFile(c)
+}
+
+func importFile(c *subcommand.Invocation) error {
 	var skips skipped
-	wanted, err := read(c, &skips)
+	wanted, err := readImportFile(c, &skips)
 	if err != nil {
 		return err
 	}
@@ -45,35 +49,57 @@ func groupsImport(c *subcommand.Invocation) error {
 	}
 	defer done()
 
+	if !c.Bool("trust-offsets") {
+		fmt.Fprintln(c.Stderr, "warning: nothing shows that the file's offsets come from this cluster; "+uncheckable)
+	}
+	return importPositions(ctx, c, kafka, wanted, &skips)
+}
+
+func importCluster(c *subcommand.Invocation) error {
+	sourceCtx, stop := c.Interruptible()
+	defer stop()
+	source, err := newClient(remote.ConnectWithFile(sourceCtx, c, "--from", c.String("from")))
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+
+	var skips skipped
+	wanted, err := source.fetchPositions(sourceCtx, c.StringSlice("group"), &skips, c.Progress("groups read"))
+
+	// A signal has to end the import here, because the next context will not see it.
+	if err := cmp.Or(err, sourceCtx.Err()); err != nil {
+		return err
+	}
+
+	ctx, kafka, done, err := connectGroups(c)
+	if err != nil {
+		return err
+	}
+	defer done()
+
 	// This reports a missing partition once, where applyPositions reports it for each group and line of a file.
-	if isFromCluster {
-		wanted, err = kafka.dropMissingPartitions(ctx, wanted, &skips)
+	wanted, err = kafka.dropMissingPartitions(ctx, wanted, &skips)
+	if err != nil {
+		return err
+	}
+	if !c.Bool("trust-offsets") {
+		wanted, err = kafka.dropOtherLogs(ctx, c, source, wanted, &skips)
 		if err != nil {
 			return err
 		}
 	}
+	return importPositions(ctx, c, kafka, wanted, &skips)
+}
 
+func importPositions(
+	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
+) error {
 	ids := slices.Sorted(maps.Keys(byGroup(wanted)))
 	if err := waitUntilEmpty(ctx, c, kafka, ids...); err != nil {
 		return err
 	}
-	return applyPositions(ctx, c, kafka, wanted, fromImport, &skips)
-}
-
-// readImportCluster returns the positions to import from the cluster at --from.
-func readImportCluster(c *subcommand.Invocation, skips *skipped) ([]position, error) {
-	ctx, stop := c.Interruptible()
-	defer stop()
-	source, err := newClient(remote.ConnectWithFile(ctx, c, "--from", c.String("from")))
-	if err != nil {
-		return nil, err
-	}
-	defer source.Close()
-
-	all, err := source.fetchPositions(ctx, c.StringSlice("group"), skips, c.Progress("groups read"))
-
-	// A signal has to end the import here, because the context that the caller creates next will not see it.
-	return all, cmp.Or(err, ctx.Err())
+	return applyPositions(ctx, c, kafka, wanted, fromImport, skips)
 }
 
 // readImportFile returns the positions to import from FILE, and prints how many rows it has read and ignored.
