@@ -114,3 +114,70 @@ func TestProcessedRangeRefusesAGapInTheWindow(t *testing.T) {
 		}
 	})
 }
+
+// produceTimed writes a record a second to t-0, up to now. odd may give any of them another timestamp.
+func produceTimed(t *testing.T, addr string, count int, odd func(offset int) (time.Time, bool)) (timeOf func(int) string) {
+	t.Helper()
+	epoch := time.Now().Add(-time.Duration(count) * time.Second)
+	at := func(offset int) time.Time { return epoch.Add(time.Duration(offset) * time.Second) }
+
+	var records []*kgo.Record
+	for offset := range count {
+		r := &kgo.Record{Topic: "t", Timestamp: at(offset)}
+		if other, isOdd := odd(offset); isOdd {
+			r.Timestamp = other
+		}
+		records = append(records, r)
+	}
+	produceAll(t, addr, records)
+	return func(offset int) string { return at(offset).Format(time.RFC3339Nano) }
+}
+
+func TestWrittenRangeWithOddTimestamps(t *testing.T) {
+	t.Parallel()
+	const tooEarly, notFound = "t-0: the range starts too early, at offset 7", "t-0: the range extends to the end of the log"
+	for name, test := range map[string]struct {
+		count, from int
+		// odd is the offset of a record with another age, or the negative distance between many.
+		odd     int
+		oddAge  time.Duration
+		want    string
+		warning string
+	}{
+		"retried records":             {20_000, 3000, -200, 48 * time.Hour, "t-0:3001-3061", ""},
+		"future timestamp":            {20_000, 9000, 7, -time.Hour, "t-0:9000-9061", ""},
+		"early timestamp in window":   {20_000, 9000, 7, 10_970 * time.Second, "t-0:7-9061", tooEarly},
+		"future timestamp far before": {110_000, 105_000, 7, -time.Hour, "t-0:100007-110000", notFound},
+	} {
+		memnet.Run(t, name, func(t *testing.T) {
+			broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
+			timeOf := produceTimed(t, broker, test.count, func(offset int) (time.Time, bool) {
+				return time.Now().Add(-test.oddAge), offset == test.odd || (test.odd < 0 && offset%test.odd == 0)
+			})
+
+			g := &liveGroup{t: t}
+			args := "--written --topic t:0 --bootstrap " + broker + " --from " + timeOf(test.from) + " --to " + timeOf(test.from+60)
+			g.expectRange(args, exit.OK, test.want, test.warning)
+			if test.warning == "" {
+				cmdtest.AssertLacks(t, g.expect("range g "+args, exit.OK), "warning")
+			}
+		})
+	}
+}
+
+func TestProcessedRangeCountsWhatWasWrittenButNotCommitted(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		_, sidecar := startUnmirrored(t)
+		g := &liveGroup{t: t}
+		args := "--processed --topic t:0 --bootstrap " + sidecar + " --from " + g.commitEach(sidecar, 2)
+
+		behind := g.commitEach(sidecar, 3)
+		time.Sleep(time.Minute)
+		g.commitEach(sidecar, 4)
+		g.expectRange(args+" --to "+behind, exit.OK, "t-0:2-4", "warning: the file lacks 6 records in 1 partition", "worker pool")
+
+		caughtUp := g.commitEach(sidecar, 10)
+		cmdtest.AssertLacks(t, g.expect("range g "+args+" --to "+caughtUp, exit.OK), "warning")
+	})
+}

@@ -74,6 +74,8 @@ type rangeResult struct {
 	// unknown has the partitions whose range was not found, and lost those in which some of it has been deleted.
 	unknown, lost skipped
 	warnings      skipped
+	// uncommitted has the offsets that were written by the window's end, but are after the processed ranges.
+	uncommitted rangefile.Ranges
 	// awaitsCommit is set if the group's next commit could change the result.
 	awaitsCommit bool
 }
@@ -135,6 +137,13 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 
 	if len(result.warnings) > 0 {
 		fmt.Fprintln(c.Stderr, result.warnings.list("warning:"))
+	}
+	if len(result.uncommitted) > 0 {
+		phrase.Fprintf(c.Stderr, "warning: the file lacks %s that had been written by %s, because the group "+
+			"had not committed them. That is right for a consumer that was behind. But one that processes records in "+
+			"parallel, as a worker pool does, commits only up to its oldest unfinished record, and may have processed "+
+			"them. For such a consumer, use --written, or a later --to.\n",
+			describeRanges(result.uncommitted), phrase.TimeArg(q.to))
 	}
 	if file.Ranges.Count() == 0 {
 		phrase.Fprintf(c.Stderr, "The file has no ranges: Kafka has no records that were %s.\n", note)

@@ -8,7 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
@@ -100,10 +102,12 @@ func (q *rangeQuery) processedIn(
 	case isUncovered && hasOlderRecords:
 		return 0, 0, h.uncoveredError(q.source)
 	case isUncovered:
-		return log.start, q.readableUntil(ctx, log, seen, log.end), nil
+		q.checkStart(ctx, log, log.start, result)
+		return log.start, q.readableUntil(ctx, log, seen, log.end, result), nil
 	case seen.furthest == noOffset:
 		// A consumer that had read older records would have committed by now.
 		start = log.firstInside
+		q.checkStart(ctx, log, start, result)
 	case seen.lackedOffset:
 		start = log.start
 		if hasOlderRecords {
@@ -118,7 +122,26 @@ func (q *rangeQuery) processedIn(
 	if start < min(stop, log.start) {
 		result.lost.addPartition(at, "Kafka has deleted offsets %d to %d", start, min(stop, log.start)-1)
 	}
+	q.checkUncommitted(ctx, log, max(start, stop, log.start), result)
 	return max(start, log.start), stop, nil
+}
+
+// checkUncommitted counts the offsets after a range that had been written by the window's end. Commits cannot show
+// whether the group had processed them.
+func (q *rangeQuery) checkUncommitted(ctx context.Context, log *windowLog, stop int64, result *rangeResult) {
+	// After an error, the part that was found is still a lower bound.
+	written, _ := q.kafka.searchWindow(ctx, log, q.window, log.end)
+	if written.stop <= stop {
+		return
+	}
+
+	query := peek.Query{Topic: log.Topic, Partition: log.Index, Offset: stop, Count: 1, SkipAborted: true}
+	page, err := q.kafka.readPage(ctx, query)
+	hasOnlyMarkers := err == nil && (len(page.Records) == 0 || page.Records[0].Offset >= written.stop)
+	if !hasOnlyMarkers {
+		beyond := rangefile.Range{Topic: log.Topic, Partition: log.Index, Start: stop, Stop: written.stop}
+		result.uncommitted = append(result.uncommitted, beyond)
+	}
 }
 
 // processedUntil returns the stop of a partition's range.
@@ -127,10 +150,10 @@ func (q *rangeQuery) processedUntil(
 ) int64 {
 	seen := h.of(log.Partition)
 	if seen.next > seen.highest {
-		return q.readableUntil(ctx, log, seen, min(seen.next, log.end))
+		return q.readableUntil(ctx, log, seen, min(seen.next, log.end), result)
 	}
 
-	stop := q.readableUntil(ctx, log, seen, log.end)
+	stop := q.readableUntil(ctx, log, seen, log.end, result)
 	if stop <= max(seen.furthest, start, log.start) {
 		return stop
 	}
@@ -146,14 +169,20 @@ func (q *rangeQuery) processedUntil(
 }
 
 // readableUntil lowers limit to the end of the records that existed at the window's end, if their timestamps show it.
-func (q *rangeQuery) readableUntil(ctx context.Context, log *windowLog, seen *consumption, limit int64) int64 {
-	end, err := q.kafka.endOfWritten(ctx, log, q.to.Add(clockSkew), limit)
+func (q *rangeQuery) readableUntil(
+	ctx context.Context, log *windowLog, seen *consumption, limit int64, result *rangeResult,
+) int64 {
+	// A group that is behind processes records from before the window too.
+	existing, err := q.kafka.searchWindow(ctx, log, window{to: q.to.Add(clockSkew)}, limit)
+	if err != nil && limit == log.end {
+		result.warnings.addPartition(q.positionOf(log.Partition), "%s: %v", searchStoppedWarning, err)
+	}
 
 	// If the group had committed records that seem to be written later, the producer's clock is ahead.
-	if err != nil || end < seen.highest {
+	if err != nil || existing.stop < seen.highest {
 		return limit
 	}
-	return end
+	return existing.stop
 }
 
 // uncoveredError explains why no history covers the window in a partition.

@@ -2,20 +2,27 @@ package groups
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// Timestamps come from the producers, and need not ascend. A window therefore ends only before a whole page of later
-// records. After maxLatePages, the timestamps are taken to say nothing about its end.
+// Timestamps come from the producers, and need not ascend. So the brokers' lookups by time only say where to start
+// reading. A search continues until a page has no record of the window, and is mostly later.
 const (
 	latePageRecords = 1000
 	maxLatePages    = 100
 )
+
+const searchStoppedWarning = "the range extends to the end of the log, because the window's end was not found"
+
+var errSearchTooLong = fmt.Errorf("the timestamps are out of order in more than %s",
+	phrase.Quantity(maxLatePages*latePageRecords, "record"))
 
 // windowLog is a partition's log, and the window's place in it.
 type windowLog struct {
@@ -66,14 +73,28 @@ func (q *rangeQuery) findWritten(ctx context.Context) (*rangeResult, error) {
 			result.warnings.addPartition(at, "Kafka has deleted all records before the window, and possibly some in it")
 		}
 
-		stop, err = q.kafka.endOfWritten(ctx, log, q.to, log.end)
+		found, err := q.kafka.searchWindow(ctx, log, q.window, log.end)
 		if err != nil {
-			result.warnings.addPartition(at, "the range extends to the end of the log, because the search for records "+
-				"whose timestamps are out of order has failed: %v", err)
-			stop = log.end
+			result.warnings.addPartition(at, "%s: %v", searchStoppedWarning, err)
+			found.stop = log.end
 		}
-		return log.firstInside, stop, nil
+		if found.start < found.stop {
+			q.checkStart(ctx, log, found.start, result)
+		}
+		return found.start, found.stop, nil
 	})
+}
+
+// checkStart warns if a range that starts at a timestamp starts among older records.
+func (q *rangeQuery) checkStart(ctx context.Context, log *windowLog, start int64, result *rangeResult) {
+	query := peek.Query{Topic: log.Topic, Partition: log.Index, Offset: start, Count: latePageRecords}
+
+	// A page that cannot be read shows nothing, and the range is still complete.
+	page, _ := q.kafka.readPage(ctx, query)
+	if q.window.followsMost(page.Records) {
+		result.warnings.addPartition(q.positionOf(log.Partition), "the range starts too early, at offset %d: "+
+			"that record's timestamp is ahead of those that follow it, so most of them are older than the window", start)
+	}
 }
 
 // writtenTopics describes the topics of --topic, or else those in which the group has an offset.
@@ -88,28 +109,58 @@ func (q *rangeQuery) writtenTopics(ctx context.Context) (kadm.TopicDetails, erro
 	return q.kafka.DescribeTopics(ctx, topicsOf(positionsOf(q.group, committed)))
 }
 
-// endOfWritten returns the offset after the last record that was written by a time, but at most limit. The time must
-// not be before the window's end. With an error, it returns how far the search has come.
-func (k *kafkaClient) endOfWritten(ctx context.Context, log *windowLog, by time.Time, limit int64) (int64, error) {
-	end := log.firstAfter
-	query := peek.Query{Topic: log.Topic, Partition: log.Index, Offset: end}
+// offsetSpan is the offsets from start up to, but not including, stop.
+type offsetSpan struct{ start, stop int64 }
+
+// searchWindow returns the offsets from the first record with a timestamp in w to the last, up to limit. w must not end
+// before the log's window. With an error, the result is how far the search has come.
+func (k *kafkaClient) searchWindow(ctx context.Context, log *windowLog, w window, limit int64) (offsetSpan, error) {
+	found := offsetSpan{start: log.firstInside, stop: min(log.firstAfter, limit)}
+	next := log.firstAfter
 	for range maxLatePages {
-		if query.Offset >= limit {
-			return min(end, limit), nil
+		if next >= limit {
+			return found, nil
 		}
-		query.Count = int(min(latePageRecords, limit-query.Offset))
-		page, err := k.readPage(ctx, query)
+		count := int(min(latePageRecords, limit-next))
+		page, err := k.readPage(ctx, peek.Query{Topic: log.Topic, Partition: log.Index, Offset: next, Count: count})
+
 		for _, r := range page.Records {
-			if !r.Time.After(by) {
-				end = r.Offset + 1
+			if r.Offset < limit && w.includes(r.Time) {
+				found.extendTo(r.Offset)
 			}
 		}
-		if err != nil || end <= query.Offset {
-			return min(end, limit), err
+		hasPassedWindow := found.stop <= next && !w.followsMost(page.Records)
+		if err != nil || hasPassedWindow {
+			return found, err
 		}
-		query.Offset = page.Next
+		next = page.Next
 	}
-	return limit, nil
+
+	// Nothing before this offset belongs to the window.
+	if found.start >= found.stop {
+		found = offsetSpan{start: next, stop: next}
+	}
+	return found, errSearchTooLong
+}
+
+func (s *offsetSpan) extendTo(offset int64) {
+	if isEmpty := s.start >= s.stop; isEmpty {
+		s.start = offset
+	}
+	s.stop = offset + 1
+}
+
+func (w window) includes(t time.Time) bool { return !t.Before(w.from) && !t.After(w.to) }
+
+// followsMost reports whether most of the records are older than the window.
+func (w window) followsMost(records []peek.Record) bool {
+	older := 0
+	for _, r := range records {
+		if r.Time.Before(w.from) {
+			older++
+		}
+	}
+	return older > len(records)/2
 }
 
 func (k *kafkaClient) readPage(ctx context.Context, query peek.Query) (*peek.Page, error) {
