@@ -66,12 +66,13 @@ func WriteHistory(w io.Writer, history *lag.CommitHistory) error {
 // WriteEvents writes a group's events as a table.
 func WriteEvents(w io.Writer, events []group.Event) error {
 	if len(events) == 0 {
-		_, err := fmt.Fprintln(w, "There are no matching events.")
+		_, err := fmt.Fprintln(w, "There are no matching events. A reset with another tool may show only in the commits: "+
+			"run 'groups history' without --events.")
 		return err
 	}
 
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	hasAuthors := slices.ContainsFunc(events, func(e group.Event) bool { return e.Author != group.Author{} })
+	hasAuthors := slices.ContainsFunc(events, func(e group.Event) bool { return e.User != "" || e.Reason != "" })
 	fmt.Fprint(t, "REQUESTED\tACTION\tDETAILS")
 	if hasAuthors {
 		fmt.Fprint(t, "\tUSER\tREASON")
@@ -79,7 +80,7 @@ func WriteEvents(w io.Writer, events []group.Event) error {
 	fmt.Fprintln(t)
 
 	for _, e := range events {
-		phrase.Fprintf(t, "%s\t%s\t%s", phrase.ExactTime(e.At), e.Action, DescribeEvent(&e))
+		phrase.Fprintf(t, "%s\t%s\t%s", phrase.ExactTime(e.At), cmp.Or(e.Command, string(e.Action)), DescribeEvent(&e))
 		if hasAuthors {
 			phrase.Fprintf(t, "\t%s\t%s", cmp.Or(e.User, "-"), cmp.Or(e.Reason, "-"))
 		}

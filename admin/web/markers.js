@@ -16,7 +16,7 @@ const authorText = e => (e.automatic ? ', automatically' : e.user ? ' by ' + e.u
 function eventText(e) {
   const what = shortList(e.targets?.map(targetName) ?? e.moves?.map(moveText) ?? [])
   const until = e.until ? ' until ' + date(Date.parse(e.until)) : ''
-  return e.action + (what ? ' of ' + what : ' (no offset written)') + until + authorText(e)
+  return (e.command ?? e.action) + (what ? ' of ' + what : ' (no offset written)') + until + authorText(e)
 }
 
 // pauseNotes says who has made the pauses that are in force, and why.

@@ -20,14 +20,16 @@ const (
 	maxGroupsWithEvents = 10_000
 )
 
-// Author is who made a change, and why. Both are what the client has declared.
+// Author is who made a change, how and why. All of it is what the client has declared.
 type Author struct {
 	User   string `json:"user,omitempty"`
 	Reason string `json:"reason,omitempty"`
+	// Command is undo, import or clone, if that subcommand has made a seek or a reset.
+	Command string `json:"command,omitempty"`
 }
 
 func (a Author) isValid() bool {
-	return len(a.User) <= MaxAuthorBytes && len(a.Reason) <= MaxAuthorBytes
+	return len(a.User) <= MaxAuthorBytes && len(a.Reason) <= MaxAuthorBytes && len(a.Command) <= MaxAuthorBytes
 }
 
 // IsRecordOnly reports whether a command with this action only records a change that has been made.

@@ -45,6 +45,19 @@ func (h *CommitHistory) AllEvents() []group.Event {
 	return all
 }
 
+// UnlistedRewinds returns the rewinds for which AllEvents has no event, newest first.
+func (h *CommitHistory) UnlistedRewinds() []Change {
+	shown := *h
+	shown.Commits = slices.Clone(h.Commits)
+	shown.HideBackdated()
+
+	return slices.DeleteFunc(shown.Changes(), func(c Change) bool {
+		distance, known := c.Distance()
+		isRewind := known && distance < 0
+		return !isRewind || c.WithoutMembers || slices.ContainsFunc(h.Events, c.isPartOf)
+	})
+}
+
 // isPartOf reports whether an event has made the change.
 func (c *Change) isPartOf(e group.Event) bool {
 	if e.At.Sub(c.At).Abs() > eventWithin {

@@ -66,7 +66,13 @@ func checkText(text string) error {
 
 // Author returns who runs a subcommand, and why.
 func Author(c *subcommand.Invocation) group.Author {
-	return group.Author{User: cmp.Or(c.String("user"), loginName()), Reason: c.String("reason")}
+	author := group.Author{User: cmp.Or(c.String("user"), loginName()), Reason: c.String("reason")}
+
+	// The others have an action of their own name.
+	if slices.Contains([]string{"undo", "import", "clone"}, c.Command.Name) {
+		author.Command = c.Command.Name
+	}
+	return author
 }
 
 func loginName() string {

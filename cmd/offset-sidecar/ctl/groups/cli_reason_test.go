@@ -81,3 +81,24 @@ func TestChangesOfStoppedGroupHaveAnAuthor(t *testing.T) {
 		cmdtest.AssertLacks(t, g.expect(atBroker+" --to 2", exit.OK), "not recorded")
 	})
 }
+
+func TestEventsNameTheCommandAndPointToOtherRewinds(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startSidecarForApps(t)
+		member := g.startApp("worker-7", 0)
+		g.awaitCommitted(4)
+		g.expect("history g --events", exit.OK, "no matching events.* without --events")
+
+		g.expect("undo g --to "+moment()+" --topic t:1 --live --execute", exit.OK)
+		out := g.expect("history g --events", exit.OK, `Z +undo +t-1 from 10 to 10`)
+		cmdtest.AssertLacks(t, out, "warning")
+		g.expect("history g --events -o json", exit.OK, `"command": ?"undo"`, `"action": ?"seek"`)
+
+		// The history cannot tell this commit from a reset that was made while no sidecar saw the group.
+		if err := member.CommitRecords(t.Context(), &kgo.Record{Topic: "t", Offset: 2, LeaderEpoch: -1}); err != nil {
+			t.Fatal(err)
+		}
+		g.expect("history g --events", exit.OK, "warning: this list lacks 1 rewind .* Omit --events")
+	})
+}

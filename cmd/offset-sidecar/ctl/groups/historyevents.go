@@ -48,6 +48,9 @@ func showEvents(c *subcommand.Invocation, q *historyQuery, since time.Time) erro
 
 func readEvents(c *subcommand.Invocation, q *historyQuery, since time.Time) ([]group.Event, error) {
 	history, err := readHistory(c, q, since)
+	if err == nil {
+		defer warnOfOtherRewinds(c, &history.CommitHistory)
+	}
 	if err == nil && history.Source != sourceKafka {
 		return history.AllEvents(), nil
 	}
@@ -71,6 +74,15 @@ func readEvents(c *subcommand.Invocation, q *historyQuery, since time.Time) ([]g
 	}
 	history.Events = recorded.Events
 	return history.AllEvents(), nil
+}
+
+// warnOfOtherRewinds points to the rewinds that the list of events leaves out.
+func warnOfOtherRewinds(c *subcommand.Invocation, history *lag.CommitHistory) {
+	if rewinds := history.UnlistedRewinds(); len(rewinds) > 0 {
+		phrase.Fprintf(c.Stderr, "warning: this list lacks %s of a partition, the last at %s; a reset with another tool "+
+			"cannot always be told from a consumer's commit. Omit --events to see each rewind.\n",
+			phrase.Quantity(len(rewinds), "rewind"), phrase.ExactTime(rewinds[0].At))
+	}
 }
 
 // eventsInReport returns the events in the sidecars' report on the GROUP argument, if there is one.
