@@ -34,12 +34,43 @@ func printSaveHint(c *subcommand.Invocation, changes []change) {
 	if c.IsSet("save") || !slices.ContainsFunc(changes, func(c change) bool { return c.movesForward() }) {
 		return
 	}
+	if skipsNamedRecord(c, len(changes)) && changes[0].Offset == changes[0].oldOffset+1 {
+		return
+	}
 
 	how := "'groups seek --save FILE' keeps skipped offsets"
 	if c.Command.Name == "seek" && !c.Bool("execute") {
 		how = "Add --save FILE to keep their offsets"
 	}
 	phrase.Fprintf(c.Stdout, "This skips records. %s for a backfill: see %s.\n", how, backfillGuide)
+}
+
+// skipsNamedRecord reports whether a seek in so many partitions looks like one past a bad record: it has one partition,
+// and an offset or a distance as its target. The last record that it skips is then the bad one.
+func skipsNamedRecord(c *subcommand.Invocation, partitions int) bool {
+	target, err := parseTarget(c.String("to"), time.Now())
+	namesOffset := err == nil && (target.kind == toOffset || target.kind == byDistance)
+	return c.Command.Name == "seek" && partitions == 1 && namesOffset
+}
+
+// warnOfBadRecord says that a saved file ends with the record that the seek has got past. It reports whether the file
+// has anything else to backfill.
+func (s *savedSkips) warnOfBadRecord() (hasMore bool) {
+	c := s.invocation
+	if !skipsNamedRecord(c, len(s.logs)) || s.added.Count() == 0 {
+		return true
+	}
+
+	last := s.added[0].Stop - 1
+	name := phrase.Partition(s.added[0].Topic, s.added[0].Partition)
+	if s.file.Ranges.Count() == 1 {
+		phrase.Fprintf(c.Stdout, "That is only offset %d of %s. If that record is bad, there is nothing else to process.\n",
+			last, name)
+		return false
+	}
+	phrase.Fprintf(c.Stdout, "If offset %d of %s is a bad record, first leave it out: lower its range's \"stop\" "+
+		"from %d to %d.\n", last, name, last+1, last)
+	return true
 }
 
 // printBackfillCommand prints the command that processes the range file at path.

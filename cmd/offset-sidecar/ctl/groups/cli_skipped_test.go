@@ -1,6 +1,7 @@
 package groups_test
 
 import (
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -110,5 +111,20 @@ func TestExportSkipsUnreadableGroup(t *testing.T) {
 			!strings.Contains(stderr, "GROUP_AUTHORIZATION_FAILED") {
 			t.Errorf("%d %s%s", code, out, stderr)
 		}
+	})
+}
+
+func TestSkipOffersNoBackfillOfTheBadRecord(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startIdleGroup(t)
+		g.commitEach(g.sidecar, 2)
+		cmdtest.AssertLacks(t, g.expect("seek g --topic t:0 --to +1", exit.OK), "backfill")
+
+		save := " --execute --save " + filepath.Join(t.TempDir(), "bad.json")
+		out := g.expect("seek g --topic t:0 --to 3"+save, exit.OK, "only offset 2 of t-0")
+		cmdtest.AssertLacks(t, out, "offset-sidecar backfill")
+		g.expect("seek g --topic t:0 --to 8"+save, exit.OK,
+			`If offset 7 of t-0 is a bad record, .* "stop" from 8 to 7.\n.*\n +offset-sidecar backfill`)
 	})
 }

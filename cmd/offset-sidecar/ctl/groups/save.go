@@ -43,6 +43,8 @@ type savedSkips struct {
 	// logs has each partition of the seek as a range from the start of its log.
 	logs map[group.Partition]rangefile.Range
 	file rangefile.File
+	// added has the ranges of this seek.
+	added rangefile.Ranges
 }
 
 // saveSkips saves what the changes are going to skip. In a dry run, it only prints what it would save.
@@ -65,6 +67,7 @@ func (k *kafkaClient) saveSkips(ctx context.Context, c *subcommand.Invocation, c
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
 	}
 	s.file = file
+	s.added = added.Ranges
 
 	var besides string
 	if earlier := file.Ranges.Count() - added.Ranges.Count(); earlier > 0 {
@@ -159,5 +162,7 @@ func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
 	if _, isInImage := c.Lookup(settings.ContainerVariable); isInImage {
 		fmt.Fprintf(c.Stdout, "That file is in the container, so keep this copy:\n%s", s.file.Encode())
 	}
-	k.printBackfillCommand(ctx, c, c.Stdout, c.String("save"))
+	if hasMore := s.warnOfBadRecord(); hasMore {
+		k.printBackfillCommand(ctx, c, c.Stdout, c.String("save"))
+	}
 }
