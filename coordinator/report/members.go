@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -79,24 +80,34 @@ func (r *Report) checkMembers(p *problems) {
 	}
 }
 
-// checkUnassignedMembers reports the members of a stable group that have no partitions. The counts do not determine the
-// cause, which also depends on the assignor and on each member's subscription.
-func (r *Report) checkUnassignedMembers(p *problems) {
+// unassignedMembers counts the members of a stable group that have no partitions, for no known reason.
+func (r *Report) unassignedMembers() (count int) {
 	if r.State != "Stable" || r.ProtocolType != "consumer" || len(r.MissingTopics) > 0 || r.withholdsPartitions() {
+		return 0
+	}
+	for i := range r.Members {
+		if len(r.Members[i].Partitions) == 0 {
+			count++
+		}
+	}
+	return count
+}
+
+// checkUnassignedMembers reports the unassignedMembers, unless they already explain why the group is behind. The counts
+// do not determine the cause, which also depends on the assignor and on each member's subscription.
+func (r *Report) checkUnassignedMembers(p *problems) {
+	behind := r.partitionsWithStatus(diagnosis.StatusBehind)
+	isReported := r.Status == diagnosis.StatusBehind.String() && len(behind) > 0 && r.idleMembersBeside(behind[0]) > 0
+	unassigned := r.unassignedMembers()
+	if unassigned == 0 || isReported {
 		return
 	}
-	unassigned, partitions := 0, 0
+
+	partitions := 0
 	for i := range r.Members {
-		m := &r.Members[i]
-		if len(m.Partitions) == 0 {
-			unassigned++
-		}
-		for _, t := range m.Partitions {
+		for _, t := range r.Members[i].Partitions {
 			partitions += len(t.Partitions)
 		}
-	}
-	if unassigned == 0 {
-		return
 	}
 	add := p.add("The group has " + phrase.Quantity(unassigned, "member") + " without partitions.")
 	add("the group has %s without partitions (in total %s and %s): to keep every member busy, "+

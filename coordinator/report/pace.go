@@ -85,6 +85,8 @@ func (r *Report) paceSummary(o *group.OffsetDescription) string {
 		return text + " At these rates, it will catch up in about " + formatSeconds(a.CatchUpSeconds) + "."
 	case r.ownerOf(o) == nil:
 		return text
+	case r.idleMembersBeside(o) > 0:
+		return text + " More consumers would not help while some are idle."
 	case r.sharesItsMember(o):
 		return text + " More consumers could help, up to one for each partition."
 	}
@@ -98,6 +100,14 @@ func (r *Report) sharesItsMember(o *group.OffsetDescription) bool {
 		isOther := other.Topic != o.Topic || other.Partition != o.Partition
 		return isOther && other.Status != diagnosis.StatusIdle.String() && cmp.Or(r.ownerOf(&other), owner) == owner
 	})
+}
+
+// idleMembersBeside returns how many members have no partitions, if the one that has o also has other work.
+func (r *Report) idleMembersBeside(o *group.OffsetDescription) int {
+	if r.ownerOf(o) == nil || !r.sharesItsMember(o) {
+		return 0
+	}
+	return r.unassignedMembers()
 }
 
 // lastRecordSummary explains a lag of one that does not count as a stall, or returns "".

@@ -230,6 +230,9 @@ func (r *Report) checkStatus(p *problems) {
 	}
 	summary := fmt.Sprintf(verdict, len(all), phrase.Quantity(len(r.Offsets), "partition"))
 	if status == diagnosis.StatusBehind {
+		if idle := r.idleMembersBeside(all[0]); idle > 0 {
+			summary += fmt.Sprintf(" It has %s without partitions, while another has several.", phrase.Quantity(idle, "member"))
+		}
 		summary += " " + r.paceSummary(all[0])
 	}
 	r.adviseOnStatus(p.add(summary))
@@ -270,13 +273,30 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 
 // adviseOnCapacity adds advice for a partition whose member has more to read than it can.
 func (r *Report) adviseOnCapacity(o *group.OffsetDescription, add adviceFunc) {
-	if r.sharesItsMember(o) {
+	switch idle := r.idleMembersBeside(o); {
+	case idle > 0:
+		add("give partitions to the %s without any: %s", phrase.Quantity(idle, "member"), r.spreadingAdvice())
+	case r.sharesItsMember(o):
 		add("add consumers (the group has %d for %s), or process each record faster",
 			len(r.Members), phrase.Quantity(len(r.Offsets), "partition"))
-	} else {
+	default:
 		add("process each record faster, or add partitions to %s and then more consumers: "+
 			"%s already has a consumer to itself", o.Topic, partitionName(o))
 	}
+}
+
+// spreadingAdvice says why an assignor may leave members idle while another has several partitions.
+func (r *Report) spreadingAdvice() string {
+	if r.Protocol != "range" {
+		return "check that all members subscribe to the same topics, and that the assignor spreads them"
+	}
+
+	spreading := "roundrobin or cooperative-sticky (partition.assignment.strategy)"
+	if r.Type == group.ConsumerType {
+		spreading = "uniform (group.remote.assignor)"
+	}
+	return "the range assignor divides each topic separately, so the first members get all small topics; " +
+		"unless the application joins those topics, use " + spreading
 }
 
 func (r *Report) adviseOnUnread(o *group.OffsetDescription, add adviceFunc) {

@@ -115,3 +115,27 @@ Whether the group keeps up is not known yet. It has 1 member and has been stable
 		}
 	}
 }
+
+func TestSlowGroupWithIdleMembersNeedsNoMore(t *testing.T) {
+	got := reported(func(r *Report, _ time.Time) {
+		for i := range r.Members {
+			r.Members[i].Partitions = nil
+		}
+		for _, topic := range []string{"t", "u", "v"} {
+			r.Members[0].Partitions = append(r.Members[0].Partitions, group.TopicPartitions{Topic: topic, Partitions: []int32{0}})
+			r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: topic, Offset: 7, Lag: new(int64(400)), Status: "behind"})
+		}
+	})
+
+	for _, want := range []string{
+		"falling behind on 3 of 3 partitions. It has 2 members without partitions, while another has several.",
+		"\n\ngive partitions to the 2 members without any: the range assignor divides each topic separately",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("no %q in\n%s", want, got)
+		}
+	}
+	if strings.Contains(got, "add consumers") || strings.Contains(got, "could help") {
+		t.Errorf("more consumers are advised:\n%s", got)
+	}
+}
