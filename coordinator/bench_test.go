@@ -25,6 +25,7 @@ func (i *instantLog) Latest(func(replicate.Record) error) error                 
 func (i *instantLog) Read(int32, int64, func(replicate.StoredRecord) bool) error { return nil }
 func (i *instantLog) ReadBarrier(_ uint64, done func(error))                     { done(nil) }
 func (i *instantLog) Resign(uint64)                                              {}
+func (i *instantLog) CheckDir() error                                            { return nil }
 func (i *instantLog) Full() bool                                                 { return false }
 
 // replicate applies offered entries, and reports them as stored either immediately or one event later.

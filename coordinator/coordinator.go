@@ -59,6 +59,8 @@ type Leadership interface {
 	Resign(term uint64)
 	// Full reports whether the disk is too full to append an entry safely.
 	Full() bool
+	// CheckDir returns an error if that is because the data directory is gone.
+	CheckDir() error
 }
 
 // Config configures a Coordinator.
@@ -353,8 +355,7 @@ func (c *Coordinator) diskIsFull(now time.Time) bool {
 	switch full := c.leadership.Full(); {
 	case full:
 		if !c.diskFull {
-			c.logger.Error("disk is full; rejecting commits and group changes",
-				"hint", "free up space on the volume of --data-dir")
+			c.logDiskFull()
 		}
 		c.diskFull = true
 		c.diskFullAt = now
@@ -364,6 +365,15 @@ func (c *Coordinator) diskIsFull(now time.Time) bool {
 		c.state.Rearm(now)
 	}
 	return c.diskFull
+}
+
+func (c *Coordinator) logDiskFull() {
+	if err := c.leadership.CheckDir(); err != nil {
+		c.logger.Error("data directory is gone; rejecting commits and group changes", "err", err,
+			"hint", "restart the sidecar, which then starts with an empty --data-dir")
+		return
+	}
+	c.logger.Error("disk is full; rejecting commits and group changes", "hint", "free up space on the volume of --data-dir")
 }
 
 // applyEffects queues the effects of a Step and starts a read barrier if its replies need one. call is 0 for a Tick.

@@ -63,6 +63,7 @@ func (r *replica) Entries() chan<- replicate.Entry                            { 
 func (r *replica) Latest(func(replicate.Record) error) error                  { return nil }
 func (r *replica) Read(int32, int64, func(replicate.StoredRecord) bool) error { return nil }
 func (r *replica) Resign(uint64)                                              {}
+func (r *replica) CheckDir() error                                            { return nil }
 func (r *replica) Full() bool                                                 { return false }
 func (r *replica) push(e replicate.Event)                                     { r.queue = append(r.queue, e); r.moved.Broadcast() }
 func (l *sharedLog) locked(f func())                                          { l.mu.Lock(); defer l.mu.Unlock(); f(); l.moved.Broadcast() }

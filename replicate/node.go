@@ -258,6 +258,9 @@ func (n *Node) Resign(term uint64) {
 // full disk transfers leadership if a majority of the voters has space.
 func (n *Node) Full() bool { return n.store.Full() }
 
+// CheckDir returns an error if the node is Full because its data directory is gone.
+func (n *Node) CheckDir() error { return n.store.CheckDir() }
+
 // send delivers an event. It returns false if the node is closing.
 func (n *Node) send(e Event) bool {
 	select {

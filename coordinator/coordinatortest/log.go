@@ -45,6 +45,9 @@ func (l *Log) Entries() chan<- replicate.Entry { return l.Offered }
 // Full reports DiskFull.
 func (l *Log) Full() bool { return l.DiskFull.Load() }
 
+// CheckDir implements coordinator.Leadership.
+func (l *Log) CheckDir() error { return nil }
+
 // Resign records the term.
 func (l *Log) Resign(term uint64) {
 	l.Mutex.Lock()

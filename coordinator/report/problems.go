@@ -51,8 +51,9 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	// The whole group may be unable to consume.
 	r.checkConflict(&p)
 	if r.DiskFull {
-		p.add("The active sidecar's disk is full, so commits and joins fail.")(
-			"free some space in its data directory: 'offset-sidecar members' shows which sidecar is active")
+		p.add("The active sidecar's disk is full, or its data directory is gone, so commits and joins fail.")(
+			"free some space in its data directory, or restart it if its log says that the directory is gone: " +
+				"'offset-sidecar members' shows which sidecar is active")
 	}
 	if r.Outage != "" {
 		p.add(r.Outage)

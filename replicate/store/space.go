@@ -45,6 +45,15 @@ func (s *Store) Full() bool {
 	return s.dir != nil && (s.nearFileLimit.Load() || !s.dir.guard.hasFree(FullMargin))
 }
 
+// CheckDir returns an error if the data directory is gone, or cannot be examined. The store then counts as Full.
+func (s *Store) CheckDir() error {
+	if s.dir == nil {
+		return nil
+	}
+	_, err := os.Stat(s.opt.Dir)
+	return err
+}
+
 // HasHeadroom reports whether the store is comfortably short of Full. A node checks it before it accepts leadership, so
 // that it need not transfer it again immediately.
 func (s *Store) HasHeadroom() bool {
