@@ -65,6 +65,11 @@ func TestDial(t *testing.T) {
 			{delay: slow, err: timeout, want: first, takes: slowLookup},
 			{delay: slow, err: timeout, want: first, takes: slowLookup},
 		},
+		"addresses outlast SERVFAIL and a refused connection": {
+			known,
+			{err: &net.DNSError{Err: "server misbehaving", IsTemporary: true}, want: first},
+			{err: &net.DNSError{Err: "read: connection refused"}, want: first},
+		},
 		"dead name servers are awaited once": {
 			{delay: slow, err: timeout, want: timeout.Err, takes: slow},
 			{delay: slow, err: timeout, want: timeout.Err, takes: slowLookup},

@@ -138,7 +138,9 @@ func (r *Resolver) run(l *lookup, host string) {
 	defer r.mu.Unlock()
 	l.result = &result{ips, err}
 	hadAddresses := l.previous != nil && l.previous.err == nil
-	if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsTimeout && hadAddresses {
+	failure, _ := errors.AsType[*net.DNSError](err)
+	isDeleted := failure != nil && failure.IsNotFound
+	if err != nil && !isDeleted && hadAddresses {
 		l.result = l.previous
 	}
 	close(l.done)
