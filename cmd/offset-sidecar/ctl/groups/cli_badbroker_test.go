@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
@@ -113,5 +114,22 @@ func TestListAndExportSayWhatIsMissing(t *testing.T) {
 			g.expect("export --bootstrap "+addr, exit.Partial, "g,a,1,0", want)
 			g.expect("export --group g --bootstrap "+addr, exit.OK, "g,a,1,0")
 		}
+	})
+}
+
+// With tiered storage, a broker may take 30 s to find a time.
+func TestSeekWaitsForSlowLookupOfATime(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.FakeKafka(t)
+		addr := kafka.ListenAddrs()[0]
+		cmdtest.Produce(t, addr, "t", 0, 10)
+		kafka.ControlKey(kmsg.ListOffsets.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			if req.(*kmsg.ListOffsetsRequest).Topics[0].Partitions[0].Timestamp >= 0 {
+				kafka.SleepControl(func() { time.Sleep(29 * time.Second) })
+			}
+			return nil, nil, false
+		})
+		(&liveGroup{t: t}).expect("seek g --topic t --to 1h --execute --bootstrap "+addr, exit.OK, `g +t +0 +- +0\n`)
 	})
 }

@@ -70,7 +70,7 @@ func (c *Client) askAnyBroker(ctx context.Context, req kmsg.Request) (kmsg.Respo
 
 // AskSeed sends a request to the seed in use. If that fails, later requests go to a seed that responds.
 func (c *Client) AskSeed(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	resp, err := send(ctx, c.SeedBrokers()[0], req)
+	resp, err := send(ctx, responseTimeout, c.SeedBrokers()[0], req)
 	if err != nil {
 		c.seeds.replace(ctx, c.Client)
 	}
@@ -78,8 +78,8 @@ func (c *Client) AskSeed(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 }
 
 // send sends a request to a broker, and once more if the broker has closed the connection, as it does with idle ones.
-func send(ctx context.Context, broker *kgo.Broker, req kmsg.Request) (kmsg.Response, error) {
-	ctx, cancel := dns.WithTimeout(ctx, responseTimeout)
+func send(ctx context.Context, timeout time.Duration, broker *kgo.Broker, req kmsg.Request) (kmsg.Response, error) {
+	ctx, cancel := dns.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	resp, err := broker.Request(ctx, req)
@@ -95,7 +95,14 @@ func isTimeout(err error) bool {
 
 // askBroker sends a request to the broker with this id.
 func (c *Client) askBroker(ctx context.Context, node int32, req kmsg.Request) (kmsg.Response, error) {
-	resp, err := send(ctx, c.Broker(int(node)), req)
+	return c.askBrokerWithin(ctx, responseTimeout, node, req)
+}
+
+// askBrokerWithin is askBroker with another time limit.
+func (c *Client) askBrokerWithin(
+	ctx context.Context, timeout time.Duration, node int32, req kmsg.Request,
+) (kmsg.Response, error) {
+	resp, err := send(ctx, timeout, c.Broker(int(node)), req)
 	if isTimeout(err) {
 		return nil, fmt.Errorf("broker %d does not respond: %w", node, err)
 	}

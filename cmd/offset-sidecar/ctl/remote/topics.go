@@ -24,6 +24,10 @@ const (
 // ListOffsetsTimeout is how long ListOffsets waits for a partition's leader.
 const ListOffsetsTimeout = 8 * time.Second
 
+// timestampLookupTimeout is how long a leader that does respond may then take to find a time. With tiered storage it
+// reads remote indexes, by default for up to 30 s (remote.list.offsets.request.timeout.ms).
+const timestampLookupTimeout = 30 * time.Second
+
 // DescribeTopics returns the ids, partitions and leaders of the named topics. A missing or unauthorized topic has its
 // Err set.
 func (k *Kafka) DescribeTopics(ctx context.Context, names []string) (kadm.TopicDetails, error) {
@@ -117,20 +121,35 @@ func partitionsByLeader(topics kadm.TopicDetails) map[int32]kadm.TopicsSet {
 
 // askLeader lists the offsets of one broker's partitions.
 func (k *Kafka) askLeader(ctx context.Context, node int32, timestamp int64, partitions kadm.TopicsSet) OffsetLookup {
-	ctx, cancel := context.WithTimeout(ctx, ListOffsetsTimeout)
-	defer cancel()
+	const unreachable = "the partition leader is unreachable"
+	if timestamp < 0 {
+		response, err := k.Raw.askBrokerWithin(ctx, ListOffsetsTimeout, node, listOffsetsRequest(timestamp, partitions))
+		if err != nil {
+			return failedLookup(unreachable, err)
+		}
+		return lookupIn(response, nil)
+	}
 
 	// The end comes first, or a seek would skip the records that arrive between the two requests.
-	var endOf OffsetLookup
-	if timestamp >= 0 {
-		endOf = k.askLeader(ctx, node, LogEnd, partitions)
+	ends, err := k.Raw.askBrokerWithin(ctx, ListOffsetsTimeout, node, listOffsetsRequest(LogEnd, partitions))
+	if err != nil {
+		return failedLookup(unreachable, err)
 	}
 
-	response, err := k.Raw.askBroker(ctx, node, listOffsetsRequest(timestamp, partitions))
+	timeout := timestampLookupTimeout + ListOffsetsTimeout
+	response, err := k.Raw.askBrokerWithin(ctx, timeout, node, listOffsetsRequest(timestamp, partitions))
 	if err != nil {
-		err = fmt.Errorf("the partition leader is unreachable (%w)", err)
-		return func(string, int32) (int64, error) { return 0, err }
+		return failedLookup("the partition leader has not found that time", err)
 	}
+	return lookupIn(response, lookupIn(ends, nil))
+}
+
+func failedLookup(problem string, cause error) OffsetLookup {
+	return func(string, int32) (int64, error) { return 0, fmt.Errorf("%s (%w)", problem, cause) }
+}
+
+// lookupIn returns the offsets of a response. endOf is for the partitions that have none, and may be nil.
+func lookupIn(response kmsg.Response, endOf OffsetLookup) OffsetLookup {
 	listed := map[group.Partition]kmsg.ListOffsetsResponseTopicPartition{}
 	for _, t := range response.(*kmsg.ListOffsetsResponse).Topics {
 		for _, p := range t.Partitions {
@@ -154,7 +173,7 @@ func (k *Kafka) askLeader(ctx context.Context, node int32, timestamp int64, part
 
 func listOffsetsRequest(timestamp int64, partitions kadm.TopicsSet) *kmsg.ListOffsetsRequest {
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.TimeoutMillis = int32(ListOffsetsTimeout.Milliseconds())
+	req.TimeoutMillis = int32(timestampLookupTimeout.Milliseconds())
 	for name, indexes := range partitions {
 		topic := kmsg.ListOffsetsRequestTopic{Topic: name}
 		for index := range indexes {
