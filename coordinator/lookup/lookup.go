@@ -33,6 +33,7 @@ type Group struct {
 	Protocol          string // the selected one; "" during a rebalance
 	HadMembers        bool   // set only for a classic group
 	HasClassicMembers bool   // set only for a KIP-848 group
+	IsHidden          bool   // the login may not describe a member's topic, so no member is listed
 	ReadDenied        bool   // the login lacks the Read ACL; not set for share and streams groups
 }
 
@@ -171,6 +172,7 @@ func DescribeAs(ctx context.Context, upstream api.Requester, id string, t api.Gr
 	switch code {
 	case 0:
 	case kerr.TopicAuthorizationFailed.Code:
+		g.IsHidden = true
 		g.Others = append(g.Others, "members whose topics the sidecars may not describe")
 	case kerr.GroupIDNotFound.Code:
 		return Group{}, nil

@@ -57,6 +57,13 @@ func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.U
 		}
 	}
 
+	// Kafka hides the placeholder together with the others. If it has expired after all, its next request fails.
+	if described.IsHidden && a.Claim.MemberID != "" {
+		g.Holder = "1 member"
+		g.HolderID = a.Claim.MemberID
+		directConsumers = described.Others
+	}
+
 	// Members that joined after our placeholder cannot read, so they only wait for the group.
 	othersCameFirst := othersHavePartitions && !holderHasPartitions
 	if g.HasOwnPlaceholder() && !othersCameFirst {
