@@ -34,5 +34,8 @@ func TestDeletedDataDirectoryIsNotCalledAFullDisk(t *testing.T) {
 		err := admin.CommitAllOffsets(ctx, "g", offsets)
 		return err != nil && strings.Contains(process.Stderr.String(), "data directory is gone")
 	})
+
+	process.Terminate()
+	process.Wait(t)
 	cmdtest.AssertLacks(t, process.Stderr.String(), "disk is full", "disk space")
 }
