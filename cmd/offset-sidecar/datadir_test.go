@@ -19,7 +19,7 @@ func TestDeletedDataDirectoryIsNotCalledAFullDisk(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()
 	cmdtest.FillTopic(t, kafka[0], "t")
 	dir := filepath.Join(t.TempDir(), "data")
-	process, s := program.Run(t, dir, kafka, "--upstream-offsets", "off")
+	process, s := program.Run(t, dir, kafka, "--upstream-offsets", "off", "--max-drain", "10ms")
 	cmdtest.Commit(t, s.Addr(), "t", 5, "g")
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)

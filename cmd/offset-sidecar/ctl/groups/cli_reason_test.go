@@ -99,6 +99,6 @@ func TestEventsNameTheCommandAndPointToOtherRewinds(t *testing.T) {
 		if err := member.CommitRecords(t.Context(), &kgo.Record{Topic: "t", Offset: 2, LeaderEpoch: -1}); err != nil {
 			t.Fatal(err)
 		}
-		g.expect("history g --events", exit.OK, "warning: this list lacks 1 rewind .* Omit --events")
+		g.expect("history g --events", exit.OK, "warning: this list lacks 1 rewind, .* Omit --events")
 	})
 }

@@ -79,7 +79,7 @@ func readEvents(c *subcommand.Invocation, q *historyQuery, since time.Time) ([]g
 // warnOfOtherRewinds points to the rewinds that the list of events leaves out.
 func warnOfOtherRewinds(c *subcommand.Invocation, history *lag.CommitHistory) {
 	if rewinds := history.UnlistedRewinds(); len(rewinds) > 0 {
-		phrase.Fprintf(c.Stderr, "warning: this list lacks %s of a partition, the last at %s; a reset with another tool "+
+		phrase.Fprintf(c.Stderr, "warning: this list lacks %s, the last at %s; a reset with another tool "+
 			"cannot always be told from a consumer's commit. Omit --events to see each rewind.\n",
 			phrase.Quantity(len(rewinds), "rewind"), phrase.ExactTime(rewinds[0].At))
 	}
