@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -101,6 +102,21 @@ func TestImportComparesRecordsOfAnotherCluster(t *testing.T) {
 			g.expect(seek[1], exit.OK, fmt.Sprintf(`g +t +0 +- +%d\n`, test.movedTo))
 		})
 	}
+}
+
+func TestImportSuggestsOneTimeForRepartitionedTopic(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		epoch := time.Now().Add(-time.Hour)
+		old := numberedLog{to: 1000}.start(t, epoch)
+		target := cmdtest.FakeKafka(t).ListenAddrs()[0]
+		cmdtest.Produce(t, target, "t", 300, 500)
+		g := &liveGroup{t: t}
+		g.commitEach(old, 400)
+
+		g.expect("import --from "+old+" --bootstrap "+target, exit.Failed,
+			"groups seek --topic t --to "+regexp.QuoteMeta(phrase.TimeArg(epoch.Add(400*time.Second))))
+	})
 }
 
 func TestImportWarnsUnlessOffsetsAreCheckedOrTrusted(t *testing.T) {

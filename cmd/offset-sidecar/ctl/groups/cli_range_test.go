@@ -165,6 +165,18 @@ func TestWrittenRangeWithOddTimestamps(t *testing.T) {
 	}
 }
 
+func TestWrittenRangeIsFoundAfterABurstFromTheFuture(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
+		timeOf := produceTimed(t, broker, 5000, func(offset int) (time.Time, bool) {
+			return time.Now().Add(time.Hour), offset >= 100 && offset < 1000
+		})
+		args := "--written --topic t:0 --bootstrap " + broker + " --from " + timeOf(3000) + " --to " + timeOf(3060)
+		(&liveGroup{t: t}).expectRange(args, exit.OK, "t-0:3000-3061")
+	})
+}
+
 func TestProcessedRangeCountsWhatWasWrittenButNotCommitted(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {

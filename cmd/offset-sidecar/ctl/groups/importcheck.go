@@ -24,8 +24,12 @@ import (
 // where the group's offset would skip some. So unless the topic ids are equal, an import compares the records around
 // each offset. If they differ anywhere in a topic, it refuses that topic, and prints seeks by time instead.
 
-// comparedAround is how many records before an offset, and after it, are compared.
-const comparedAround = 10
+const (
+	// comparedAround is how many records before an offset, and after it, are compared.
+	comparedAround = 10
+	// slowFailure is how long a comparison has to take to fail for that to be a sign of an outage.
+	slowFailure = 3 * time.Second
+)
 
 const (
 	movingGuide = `"Moving to another Kafka cluster" in docs/guides/clustering.md`
@@ -36,6 +40,8 @@ const (
 // logComparison compares the logs of the cluster at --from with those into which offsets are imported.
 type logComparison struct {
 	source, target *kafkaClient
+	// isRepartitioned reports whether a topic's copy has another number of partitions.
+	isRepartitioned func(topic string) bool
 	// results has one entry for all the groups that are at an offset.
 	results      map[logOffset]compared
 	spentFailing time.Duration
@@ -72,6 +78,9 @@ func (k *kafkaClient) dropOtherLogs(
 	})
 
 	logs := &logComparison{source: source, target: k, results: map[logOffset]compared{}}
+	logs.isRepartitioned = func(topic string) bool {
+		return len(sourceTopics[topic].Partitions) != len(targetTopics[topic].Partitions)
+	}
 	isOtherLog := map[string]bool{}
 	progress := c.Progress("offsets compared")
 	for i, p := range toCompare {
@@ -89,7 +98,11 @@ func (k *kafkaClient) dropOtherLogs(
 	for _, p := range toCompare {
 		if isOtherLog[p.Topic] {
 			refused = append(refused, p)
-		} else if err := logs.at(ctx, p).err; err != nil && p.Offset > 0 {
+			continue
+		}
+
+		// Offset 0 skips nothing in any log.
+		if err := logs.at(ctx, p).err; err != nil && p.Offset > 0 {
 			warnings.addPartition(p, "%v", err)
 		}
 	}
@@ -105,23 +118,42 @@ func (l *logComparison) refuse(ctx context.Context, c *subcommand.Invocation, re
 	groups := byGroup(refused)
 	for _, id := range slices.Sorted(maps.Keys(groups)) {
 		partitionsAt := map[string]selection{}
-		for _, p := range groups[id] {
+		for target, at := range l.resumeTimes(ctx, groups[id]) {
 			to := "earliest"
-			if at := l.at(ctx, p).resumeAt; !at.IsZero() {
+			if !at.IsZero() {
 				to = phrase.TimeArg(at)
 			}
-			partitionsAt[to] = append(partitionsAt[to], group.Target{Topic: p.Topic, Partition: p.Partition})
+			partitionsAt[to] = append(partitionsAt[to], target)
 		}
 
 		var seeks strings.Builder
 		for _, to := range slices.Sorted(maps.Keys(partitionsAt)) {
+			slices.SortFunc(partitionsAt[to], func(a, b group.Target) int { return partitionOf(a).Compare(partitionOf(b)) })
 			fmt.Fprintf(&seeks, "\noffset-sidecar groups seek%s --to %s%s %s",
 				topicArgs(partitionsAt[to]...), to, remote.ExecuteFlags(c), phrase.GroupArgs(id))
 		}
 		skips.add(phrase.Group(id), fmt.Errorf("the records of %s have other offsets at %s, so the imported ones "+
-			"could skip some (--trust-offsets imports them anyway). Move the group by time, which may repeat a few:%s",
+			"could skip some (--trust-offsets imports them anyway). Move the group by time, which can repeat records:%s",
 			phrase.ShortList(topicsOf(groups[id]), " and "), l.target.Label, &seeks))
 	}
+}
+
+// resumeTimes returns the time for each partition of one group. The records of a repartitioned topic can be in any
+// partition of the copy, so it gets its earliest time as a whole.
+func (l *logComparison) resumeTimes(ctx context.Context, positions []position) map[group.Target]time.Time {
+	times := map[group.Target]time.Time{}
+	for _, p := range positions {
+		target := group.Target{Topic: p.Topic, Partition: p.Partition}
+		if l.isRepartitioned(p.Topic) {
+			target.Partition = group.AllPartitions
+		}
+
+		at := l.at(ctx, p).resumeAt
+		if other, exists := times[target]; !exists || at.Before(other) {
+			times[target] = at
+		}
+	}
+	return times
 }
 
 // at returns the result for a position. Only the first call for an offset reads the logs.
@@ -138,8 +170,8 @@ func (l *logComparison) at(ctx context.Context, p position) compared {
 
 	started := time.Now()
 	result := l.compare(ctx, p)
-	if result.err != nil {
-		l.spentFailing += time.Since(started)
+	if took := time.Since(started); result.err != nil && took >= slowFailure {
+		l.spentFailing += took
 	}
 	l.results[key] = result
 	return result
@@ -169,7 +201,7 @@ func (l *logComparison) compare(ctx context.Context, p position) compared {
 		result.err = errors.New("the two logs have no offset near there in common")
 	case hasSameContent(original, copied) && !original.Timestamp.Equal(copied.Timestamp):
 		// Either the copy sets its own timestamps, or the topic's records all look alike.
-		result.differs = l.isCopiedElsewhere(ctx, p, original)
+		result.differs, result.err = l.isCopiedElsewhere(ctx, p, original)
 	default:
 		result.differs = !hasSameContent(original, copied)
 	}
@@ -197,22 +229,22 @@ func hasSameContent(a, b *kgo.Record) bool {
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
 }
 
-// isCopiedElsewhere reports whether the target has a record's timestamp at another offset.
-func (l *logComparison) isCopiedElsewhere(ctx context.Context, p position, original *kgo.Record) bool {
+// isCopiedElsewhere reports whether the target has a record, with its timestamp, at another offset.
+func (l *logComparison) isCopiedElsewhere(ctx context.Context, p position, original *kgo.Record) (bool, error) {
 	offsetOf, err := l.target.ListOffsets(ctx, max(0, original.Timestamp.UnixMilli()), p.Topic)
 	if err != nil {
-		return true
+		return false, err
 	}
 	offset, err := offsetOf(p.Topic, p.Partition)
 	if err != nil {
-		return true
+		return false, err
 	}
 
 	found, err := l.target.readRaw(ctx, p, offset)
-	if err != nil {
-		return true
+	isCopy := func(r peek.Record) bool {
+		return r.Raw.Timestamp.Equal(original.Timestamp) && hasSameContent(r.Raw, original)
 	}
-	return len(found.Records) > 0 && found.Records[0].Raw.Timestamp.Equal(original.Timestamp)
+	return slices.ContainsFunc(found.Records, isCopy), err
 }
 
 // resumeTime returns the lowest timestamp from an offset on or, if no record follows, that of the last record. A seek by

@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
@@ -13,7 +14,7 @@ import (
 )
 
 // Timestamps come from the producers, and need not ascend. So the brokers' lookups by time only say where to start
-// reading. A search continues until a page has no record of the window, and is mostly later.
+// reading. A search continues until a whole page is later than the window.
 const (
 	latePageRecords = 1000
 	maxLatePages    = 100
@@ -91,7 +92,7 @@ func (q *rangeQuery) checkStart(ctx context.Context, log *windowLog, start int64
 
 	// A page that cannot be read shows nothing, and the range is still complete.
 	page, _ := q.kafka.readPage(ctx, query)
-	if q.window.followsMost(page.Records) {
+	if mostlyBefore(page.Records, q.from) {
 		result.warnings.addPartition(q.positionOf(log.Partition), "the range starts too early, at offset %d: "+
 			"that record's timestamp is ahead of those that follow it, so most of them are older than the window", start)
 	}
@@ -117,6 +118,7 @@ type offsetSpan struct{ start, stop int64 }
 func (k *kafkaClient) searchWindow(ctx context.Context, log *windowLog, w window, limit int64) (offsetSpan, error) {
 	found := offsetSpan{start: log.firstInside, stop: min(log.firstAfter, limit)}
 	next := log.firstAfter
+	var isMostlyLater bool
 	for range maxLatePages {
 		if next >= limit {
 			return found, nil
@@ -129,11 +131,18 @@ func (k *kafkaClient) searchWindow(ctx context.Context, log *windowLog, w window
 				found.extendTo(r.Offset)
 			}
 		}
-		hasPassedWindow := found.stop <= next && !w.followsMost(page.Records)
-		if err != nil || hasPassedWindow {
+
+		isNotLater := func(r peek.Record) bool { return !r.Time.After(w.to) }
+		if err != nil || !slices.ContainsFunc(page.Records, isNotLater) {
 			return found, err
 		}
+		isMostlyLater = found.stop <= next && !mostlyBefore(page.Records, w.from)
 		next = page.Next
+	}
+
+	// A few old records in every page, such as retried ones, are no reason to doubt the result.
+	if isMostlyLater {
+		return found, nil
 	}
 
 	// Nothing before this offset belongs to the window.
@@ -152,11 +161,10 @@ func (s *offsetSpan) extendTo(offset int64) {
 
 func (w window) includes(t time.Time) bool { return !t.Before(w.from) && !t.After(w.to) }
 
-// followsMost reports whether most of the records are older than the window.
-func (w window) followsMost(records []peek.Record) bool {
+func mostlyBefore(records []peek.Record, t time.Time) bool {
 	older := 0
 	for _, r := range records {
-		if r.Time.Before(w.from) {
+		if r.Time.Before(t) {
 			older++
 		}
 	}
