@@ -42,6 +42,8 @@ func (k ActionKind) Mutates() bool { return k >= Join }
 type Claim struct {
 	MemberID   string
 	Generation int32
+	// CameSecond is set if the group already had KIP-848 members when the placeholder joined it.
+	CameSecond bool
 }
 
 func (c Claim) isZero() bool { return c == Claim{} }

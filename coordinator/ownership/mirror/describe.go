@@ -58,7 +58,7 @@ func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.U
 	}
 
 	// Kafka hides the placeholder together with the others. If it has expired after all, its next request fails.
-	if described.IsHidden && a.Claim.MemberID != "" {
+	if described.IsHidden && a.Claim.MemberID != "" && !a.Claim.CameSecond {
 		g.Holder = "1 member"
 		g.HolderID = a.Claim.MemberID
 		directConsumers = described.Others

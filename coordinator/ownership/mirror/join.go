@@ -43,6 +43,7 @@ func (m *Mirror) claim(ctx context.Context, a *ownership.Action, r *ownership.Re
 		return kerr.InconsistentGroupProtocol
 	}
 
+	cameSecond := a.Claim.CameSecond || (isFirstJoin && isConverted(joined))
 	rebalanced, err := m.hasRebalanced(ctx, a, joined)
 	if err != nil {
 		return err
@@ -70,7 +71,11 @@ func (m *Mirror) claim(ctx context.Context, a *ownership.Action, r *ownership.Re
 
 	r.Protocol = *joined.Protocol
 	r.Claim, err = m.sync(ctx, a.Group, joined, a.Offer)
-	return err
+	if err != nil {
+		return err
+	}
+	r.Claim.CameSecond = cameSecond
+	return nil
 }
 
 // preferredProtocol returns the protocol that the upstream group should select. A broker that loads a group knows only
