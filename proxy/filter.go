@@ -19,6 +19,8 @@ type Filter interface {
 	// Connected is called before a connection's first request, and Disconnected after its last.
 	Connected()
 	Disconnected()
+	// SawTLS is called when a client starts a TLS handshake on a plaintext port.
+	SawTLS()
 
 	// Inspects reports whether requests with this API key must pass Admit.
 	Inspects(key kmsg.Key) bool

@@ -266,6 +266,9 @@ func (c *conn) badSizeError(size int32) error {
 	switch name := wire.Sniff(first); {
 	case name != "" && first[0] < ' ':
 		// A TLS record starts with a control character, and HTTP with a letter.
+		if filter := c.proxy.config.Filter; filter != nil {
+			filter.SawTLS()
+		}
 		return protocolErrorf(tracing.ProtocolErrorTLS,
 			"received %s on a plaintext port: set security.protocol to PLAINTEXT", name)
 	case name != "":

@@ -66,11 +66,13 @@ func (f *Filter) Connected() {
 
 func (f *Filter) Disconnected() { f.With(func(m *part.Machine) { m.Disconnected(time.Now()) }) }
 
+func (f *Filter) SawTLS() { f.With((*part.Machine).SawTLS) }
+
 func (f *Filter) Inspects(key kmsg.Key) bool { return part.Inspects(key) }
 
 func (f *Filter) Admit(key kmsg.Key, req kmsg.Request) (ok bool) {
 	var otherGroup string
-	f.With(func(m *part.Machine) { otherGroup, ok = m.Admit(key, req) })
+	f.With(func(m *part.Machine) { otherGroup, ok = m.Admit(time.Now(), key, req) })
 	if otherGroup != "" {
 		return f.Pause(otherGroup)
 	}

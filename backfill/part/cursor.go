@@ -2,6 +2,7 @@ package part
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
@@ -28,15 +29,16 @@ type cursor struct {
 	isDelivered bool
 	// lastRecord is the offset of the last delivered record of the range that a consumer receives, or none.
 	lastRecord int64
-	// hasRecordAfter is set once such a record beyond the range has been delivered.
-	hasRecordAfter bool
 	// hole follows the last record in the latest response.
 	hole hole
 
-	lastFetch   int64 // the offset in the latest Fetch
-	lastCommit  int64 // the offset in the latest OffsetCommit, which may have been rejected; or none
-	committed   int64 // the application's committed offset, or none
-	committedAt time.Time
+	lastFetch  int64 // the offset in the latest Fetch
+	lastCommit int64 // the offset in the latest OffsetCommit, which may have been rejected; or none
+	committed  int64 // the application's committed offset, or none
+
+	// settled is the highest commit that a later one has confirmed, or Start. unsettled has those after it, in order.
+	settled   int64
+	unsettled []commit
 
 	// From the broker's latest response.
 	end, lastStable int64
@@ -52,6 +54,7 @@ func newCursor(r rangefile.Range) *cursor {
 		lastFetch:  r.Start,
 		lastCommit: none,
 		committed:  none,
+		settled:    r.Start,
 		end:        r.Stop,
 		lastStable: r.Stop,
 	}
@@ -91,14 +94,24 @@ func (c *cursor) releaseEnd(idleFor time.Duration) {
 func (c *cursor) isOneShort() bool { return c.isDelivered && c.committed == c.lastRecord }
 
 // isFinished reports whether a range is delivered, and its last record committed.
-func (m *Machine) isFinished(c *cursor) bool {
-	if !c.isDelivered || c.limit < c.Stop {
+func (m *Machine) isFinished(c *cursor) bool { return m.isFinishedBy(c, c.committed) }
+
+// isFinishedBy reports whether a range is finished if this offset is committed.
+func (m *Machine) isFinishedBy(c *cursor, committed int64) bool {
+	if c.lacksRecords() {
 		return false
 	}
-	if m.options.AcceptLastOffset && c.isOneShort() {
+	if m.options.AcceptLastOffset && committed == c.lastRecord {
 		return true
 	}
-	return c.lastRecord == none || c.committed > c.lastRecord
+	return c.lastRecord == none || committed > c.lastRecord
+}
+
+// lacksRecords reports whether some of the range has yet to be delivered, if only the offset that is held back.
+func (c *cursor) lacksRecords() bool { return !c.isDelivered || c.limit < c.Stop }
+
+func (m *Machine) isAllDelivered() bool {
+	return !slices.ContainsFunc(m.cursors, (*cursor).lacksRecords)
 }
 
 func (m *Machine) firstUnfinished() *cursor {

@@ -2,8 +2,10 @@
 // requests, the brokers' Fetch responses, snapshots of the group, and the time. It decides which records the
 // application gets, and whether its part is done.
 //
-//	Joining ─► Reading ─► Revoking ─► Waiting ─► Done
-//	   └──────────┴───────────┴──────────┴─────► Failed
+//	Joining ─► Reading ─► Revoking ─► Waiting ─► Stopping ─► Done
+//	              └──────────┴───────────┴─────► Leaving ───► Done
+//
+// Every phase can end in Failed. A worker that does not see the application's exit goes from Waiting to Done.
 //
 // A commit at the stop proves nothing, because a client may have reset its offset. A part is done only if all of this
 // holds:
@@ -12,10 +14,13 @@
 //     sent, and retention took nothing that it asked for (fetch.go, requests.go). The end of a log is delivered last
 //     and alone, so that this also catches a seek to it.
 //   - The last record of each range is committed, not counting markers and aborted records (cursor.go).
-//   - The members then revoked their partitions, and were all heard from after the final wait. A commit can precede
-//     the work, so the part fails if a member goes away after the first delivery (machine.go).
+//   - The members then revoked their partitions, and were heard from after the final wait. A commit can precede the
+//     work, so the part fails if one of them goes away too early (members.go).
+//   - The application ended cleanly after SIGTERM. Exiting with 0 by itself replaces that and the final wait (end.go).
 //   - The topics still had their ids after the last commit.
 //
 // A partition whose range is delivered is left out of the fetches that the broker gets. So it needs no pause of its
 // own, and the group rebalances only once, at the end. The rate limit works in the same way (rate.go).
+//
+// A part that fails can still settle its older commits, so that they are not repeated (end.go).
 package part

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -31,6 +32,11 @@ const (
 type Failure struct {
 	Cause   Cause  `json:"cause"`
 	Message string `json:"message"`
+	// Position is the same for two attempts that failed at the same committed offsets, for which a record may be to
+	// blame. It is "" for other failures.
+	Position string `json:"position,omitempty"`
+	// Missing has the offsets that no attempt can process. The part could succeed without them.
+	Missing rangefile.Ranges `json:"missing,omitempty"`
 }
 
 // Failuref returns a Failure with a formatted message.
@@ -45,8 +51,8 @@ func (f *Failure) IsPermanent() bool {
 	return !slices.Contains([]Cause{Interrupted, Stalled, Unavailable}, f.Cause)
 }
 
-const bypassWarning = "It may have ignored the worker's address and joined production's group: check that group, and " +
-	"make the application take its brokers from the variable KAFKA_BOOTSTRAP_SERVERS"
+const bypassWarning = "it may have ignored the worker's address and joined production's group: check that group, and " +
+	"make the consumer take its brokers from the variable KAFKA_BOOTSTRAP_SERVERS"
 
 // joinFailure explains why the part has not started within the join timeout.
 func (m *Machine) joinFailure(described *group.Description) *Failure {
@@ -60,23 +66,40 @@ func (m *Machine) joinFailure(described *group.Description) *Failure {
 	if len(described.Members) > 0 {
 		return Failuref(cause, "the application did not subscribe to %s in group %s through the worker within %s; "+
 			"remove the topics that it does not read from the range file",
-			phrase.ShortList(m.missingTopics(described), " and "), phrase.Group(m.group), limit)
+			phrase.ShortList(m.missingTopics(described), " and "), phrase.Group(m.task.Group), limit)
 	}
 
-	instead := "it has no connection to the worker"
-	if len(m.otherGroups) > 0 {
-		instead = "it joined only " + phrase.ShortList(slices.Sorted(maps.Keys(m.otherGroups)), " and ")
-	} else if m.connections > 0 {
-		instead = "it is connected, but consumers that use assign() are not supported"
+	return Failuref(cause, "the application did not join group %s through the worker within %s; %s",
+		phrase.Group(m.task.Group), limit, m.explainNoJoin())
+}
+
+// explainNoJoin returns what the application has done instead of joining its group.
+func (m *Machine) explainNoJoin() string {
+	switch {
+	case len(m.otherGroups) > 0:
+		return "it joined only " + phrase.ShortList(slices.Sorted(maps.Keys(m.otherGroups)), " and ") +
+			", so check its group id against the range file's"
+	case m.sawFetch:
+		return "it fetches without a group, but consumers that use assign() are not supported"
+	case m.sawSASL:
+		return "it sent a SASL request, so turn its SASL off: the worker logs in for it, with --upstream-config"
+	case m.exit != nil:
+		return "its output should say why. If a port or a file is taken, derive another from OFFSET_SIDECAR_WORKER"
+	case m.sawConnection:
+		return "it connected, but neither joined nor fetched. If its consumer has an address of its own, " + bypassWarning
 	}
-	return Failuref(cause, "the application did not join group %s through the worker within %s; %s. %s",
-		phrase.Group(m.group), limit, instead, bypassWarning)
+	return "it made no connection to the worker. A container needs the host's network, and the variable passed in. " +
+		"Otherwise " + bypassWarning
 }
 
 // explainStall returns what the part is waiting for.
 func (m *Machine) explainStall() string {
 	if unfinished := m.firstUnfinished(); unfinished != nil {
 		return unfinished.explainStall()
+	}
+	if m.phase == Leaving && m.exit == nil {
+		return "a consumer has left the group with everything committed but perhaps not processed, " +
+			"and the application has not exited"
 	}
 	if m.phase == Revoking {
 		return "the application has committed everything, but has not revoked its partitions; it may hang on a record"

@@ -1,9 +1,13 @@
 package part
 
 import (
+	"cmp"
+	"fmt"
+	"math"
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -13,7 +17,7 @@ import (
 const (
 	// emptyDelay keeps a client that gets no records from fetching in a tight loop.
 	emptyDelay = 250 * time.Millisecond
-	// commitWait is how long an application may go without a commit before it is taken to need another record for one.
+	// commitWait is how long an application may go without a commit before it is taken to need more records for one.
 	commitWait = 10 * time.Second
 )
 
@@ -21,42 +25,81 @@ const (
 type Fetch struct {
 	sentAt   time.Time
 	offsets  map[*cursor]int64 // of the part's partitions that the broker was asked for
-	withheld []*cursor         // those that it was not asked for
+	withheld []emptyPartition  // those of the file's topics that it was not asked for
+	readsOn  bool              // the response may have records past the stop
+	room     int64             // how many more of the part's records fit into the response
+}
+
+// emptyPartition is what a response says about a partition whose records are withheld.
+type emptyPartition struct {
+	topic           string
+	topicID         rangefile.TopicID
+	partition       int32
+	offset          int64 // in the request
+	end, lastStable int64
 }
 
 // Fetch checks the positions in a request, and changes it to what the broker should get.
 func (m *Machine) Fetch(now time.Time, req *kmsg.FetchRequest) *Fetch {
-	// Without a fetch session (KIP-227), every request names all its partitions. Brokers may decline one at any time.
-	req.SessionID = 0
-	req.SessionEpoch = -1
-	req.ForgottenTopics = nil
-	req.MaxBytes = min(req.MaxBytes, m.limiter.fetchBytes())
-	req.MinBytes = min(req.MinBytes, 1)
-
-	fetch := &Fetch{sentAt: now, offsets: map[*cursor]int64{}}
-	for i := range req.Topics {
-		t := &req.Topics[i]
-		var asked []kmsg.FetchRequestTopicPartition
-		for _, p := range t.Partitions {
-			if c := m.cursorOf(t.Topic, t.TopicID, p.Partition); c != nil {
-				m.checkPosition(c, p.FetchOffset)
-				p.FetchOffset = c.skipHoles(p.FetchOffset)
-				if m.withholds(now, c, p.FetchOffset) {
-					fetch.withheld = append(fetch.withheld, c)
-					continue
-				}
-				fetch.offsets[c] = p.FetchOffset
-			}
-			asked = append(asked, p)
-		}
-		t.Partitions = asked
+	m.sawFetch = true
+	fetch := &Fetch{
+		sentAt: now, offsets: map[*cursor]int64{}, readsOn: m.readsOn(now), room: m.limiter.responseRecords(now),
+	}
+	if fetch.readsOn {
+		fetch.room = m.extras.responseRecords()
 	}
 
+	for i := range req.Topics {
+		m.filterTopic(fetch, &req.Topics[i])
+	}
 	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.FetchRequestTopic) bool { return len(t.Partitions) == 0 })
 	if len(req.Topics) == 0 {
 		req.MaxWaitMillis = 0
 	}
+
+	// Without a fetch session (KIP-227), every request names all its partitions. Brokers may decline one at any time.
+	req.SessionID = 0
+	req.SessionEpoch = -1
+	req.ForgottenTopics = nil
+	// Without a rack, the leader responds (KIP-392). A follower's OFFSET_OUT_OF_RANGE would not mean that records are gone.
+	req.Rack = ""
+	req.MinBytes = min(req.MinBytes, 1)
+	req.MaxBytes = min(req.MaxBytes, maxFetchBytes)
+	if len(fetch.offsets) > 0 {
+		req.MaxBytes = min(req.MaxBytes, m.limiter.fetchBytes(fetch.room))
+	}
 	return fetch
+}
+
+// filterTopic removes the partitions from a request that get no records for now. It leaves topics outside the file alone.
+func (m *Machine) filterTopic(fetch *Fetch, t *kmsg.FetchRequestTopic) {
+	name := cmp.Or(t.Topic, m.topicNames[t.TopicID])
+	if !m.fileTopics[name] {
+		return
+	}
+
+	var asked []kmsg.FetchRequestTopicPartition
+	for _, p := range t.Partitions {
+		empty := emptyPartition{name, t.TopicID, p.Partition, p.FetchOffset, p.FetchOffset, p.FetchOffset}
+		c := m.cursorOf(name, t.TopicID, p.Partition)
+		if c == nil {
+			m.warn("the application reads topic " + name + " outside its group's assignment, and gets no records there")
+			fetch.withheld = append(fetch.withheld, empty)
+			continue
+		}
+
+		m.checkPosition(c, p.FetchOffset)
+		p.FetchOffset = c.skipHoles(p.FetchOffset)
+		if m.withholds(fetch, c, p.FetchOffset) {
+			empty.end = c.end
+			empty.lastStable = c.lastStable
+			fetch.withheld = append(fetch.withheld, empty)
+			continue
+		}
+		fetch.offsets[c] = p.FetchOffset
+		asked = append(asked, p)
+	}
+	t.Partitions = asked
 }
 
 // checkPosition fails the part if a fetch is outside of what has been delivered.
@@ -78,27 +121,36 @@ func (m *Machine) checkPosition(c *cursor, offset int64) {
 }
 
 // withholds reports whether a fetch at this offset gets no records for now.
-func (m *Machine) withholds(now time.Time, c *cursor, offset int64) bool {
-	if !m.sawJoin || m.phase.IsFinal() || m.limiter.debt(now) > 0 {
+func (m *Machine) withholds(fetch *Fetch, c *cursor, offset int64) bool {
+	if !m.sawJoin || m.phase.IsFinal() || m.limiter.debt(fetch.sentAt) > 0 {
 		return true
 	}
 	hasEverything := c.isDelivered && offset >= min(c.next, c.limit)
-	return hasEverything && !m.readsOn(now, c, offset)
+	return hasEverything && !m.passesStop(fetch, c)
 }
 
-// readsOn reports whether the application needs the batch at an offset past its range, in order to commit the range. One
-// that commits the offsets of records needs one more record to get past the last.
-func (m *Machine) readsOn(now time.Time, c *cursor, offset int64) bool {
-	if !c.isDelivered || c.limit < c.Stop || m.isFinished(c) {
+// readsOn reports whether records past the stop are due: the application has the whole part, and has stopped committing.
+func (m *Machine) readsOn(now time.Time) bool {
+	if !m.options.ReadPastStop || m.phase != Reading || now.Before(m.extras.nextAt) {
 		return false
 	}
-	restsOnLastRecord := c.isOneShort() && now.Sub(c.committedAt) >= commitWait
-	lacksNextRecord := !c.hasRecordAfter || offset < c.next
-	return m.options.ReadPastStop || (restsOnLastRecord && lacksNextRecord)
+	return now.Sub(m.progressAt) >= min(commitWait, m.options.StallTimeout/2) && m.isAllDelivered()
 }
+
+// passesStop reports whether a response may have records after a range.
+func (m *Machine) passesStop(fetch *Fetch, c *cursor) bool { return fetch.readsOn && !m.isFinished(c) }
 
 // Deliver changes the broker's response to what the application should get, and returns how long to delay it.
 func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse) time.Duration {
+	if resp.ThrottleMillis > 0 {
+		m.warn("the brokers throttle this backfill, and production too if it shares the quota: " +
+			"lower --rate or --workers, or give --upstream-config a login of its own")
+		if len(resp.Topics) == 0 {
+			// sarama accepts a throttled response with no partitions, but not one with only some.
+			return 0
+		}
+	}
+
 	size := 0
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
@@ -106,7 +158,7 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 			c := m.cursorOf(t.Topic, t.TopicID, p.Partition)
 			if offset, wasAsked := fetch.offsets[c]; wasAsked {
 				m.checkLog(c, offset, p)
-				m.deliverPartition(now, c, offset, p)
+				m.deliverPartition(now, fetch, c, offset, p)
 			}
 			if m.phase.IsFinal() {
 				p.RecordBatches = []byte{}
@@ -114,11 +166,12 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 			size += len(p.RecordBatches)
 		}
 	}
-	for _, c := range fetch.withheld {
-		addEmptyPartition(resp, c)
+	for _, empty := range fetch.withheld {
+		empty.addTo(resp)
 	}
 
-	if size > 0 {
+	isFiltered := len(fetch.offsets) > 0 || len(fetch.withheld) > 0 || m.phase.IsFinal()
+	if size > 0 || !isFiltered {
 		return 0
 	}
 	if debt := m.limiter.debt(fetch.sentAt); debt > 0 {
@@ -139,9 +192,12 @@ func (m *Machine) checkLog(c *cursor, offset int64, p *kmsg.FetchResponseTopicPa
 	}
 }
 
-// deliverPartition drops the records after the range, and records the delivery of the others. It also drops partial
-// and empty batches at the end: kafka-go reads records from the former, and loses its position in the latter.
-func (m *Machine) deliverPartition(now time.Time, c *cursor, offset int64, p *kmsg.FetchResponseTopicPartition) {
+// deliverPartition drops the records that are after the range or do not fit, and records the delivery of the others. It
+// also drops partial and empty batches at the end: kafka-go reads records from the former, and loses its position in the
+// latter.
+func (m *Machine) deliverPartition(
+	now time.Time, fetch *Fetch, c *cursor, offset int64, p *kmsg.FetchResponseTopicPartition,
+) {
 	if p.ErrorCode != 0 || m.phase.IsFinal() {
 		return
 	}
@@ -163,12 +219,28 @@ func (m *Machine) deliverPartition(now time.Time, c *cursor, offset int64, p *km
 		if first >= c.limit {
 			c.isDelivered = true
 		}
-		if b.Last >= c.limit && !m.readsOn(now, c, first) {
-			final = m.deliverFinalBatch(now, c, b, first)
+		stop := c.limit
+		if m.passesStop(fetch, c) {
+			stop = math.MaxInt64
+		}
+
+		if recordsIn(b, first, stop) > fetch.room {
+			// Only the first batch is cut for its size. Any other is the first of the next response.
+			if kept > 0 || fetch.room <= 0 {
+				break
+			}
+			if cut, ok := m.cutToFit(b, first, fetch.room); ok {
+				m.deliverBatch(now, fetch, c, cut, first)
+				final = cut.Bytes()
+				break
+			}
+		}
+		if b.Last >= stop {
+			final = m.deliverFinalBatch(now, fetch, c, b, first)
 			break
 		}
 
-		m.deliverBatch(now, c, b, first)
+		m.deliverBatch(now, fetch, c, b, first)
 		size += len(b.Bytes())
 		if b.Count() > 0 || b.IsLegacy {
 			kept = size
@@ -178,25 +250,49 @@ func (m *Machine) deliverPartition(now time.Time, c *cursor, offset int64, p *km
 	p.RecordBatches = append(p.RecordBatches[:kept:kept], final...)
 }
 
+// recordsIn returns at most how many records a consumer receives of a batch, from the offset first up to stop.
+func recordsIn(b batch.Batch, first, stop int64) int64 {
+	if b.IsMarker || b.IsAborted {
+		return 0
+	}
+	offsets := max(0, min(b.Last+1, stop)-first)
+	if b.IsLegacy {
+		return offsets
+	}
+	return min(offsets, b.Count())
+}
+
+// cutToFit returns a batch with the records at some number of offsets from first on, if there are any and b can be cut.
+func (m *Machine) cutToFit(b batch.Batch, first, offsets int64) (_ batch.Batch, ok bool) {
+	last, found := m.decoder.LastOffset(b, first, first+offsets)
+	if !found {
+		return b, false
+	}
+	cut, err := m.decoder.Cut(b, first, last)
+	return cut, err == nil
+}
+
 // deliverFinalBatch returns what the application gets of the first batch that ends after the range. The next record may
 // be one that crashes it, so the batch is cut if possible. It is never left empty, which kafka-go and kafkajs misread.
-func (m *Machine) deliverFinalBatch(now time.Time, c *cursor, b batch.Batch, first int64) []byte {
+func (m *Machine) deliverFinalBatch(now time.Time, fetch *Fetch, c *cursor, b batch.Batch, first int64) []byte {
 	last, found := m.decoder.LastOffset(b, first, c.limit)
 	if !found || b.IsAborted {
 		c.isDelivered = true
 		return nil
 	}
 
-	if cut, err := m.decoder.Cut(b, last); err == nil {
+	if cut, err := m.decoder.Cut(b, first, last); err == nil {
 		b = cut
+	} else if b.Last >= c.Stop {
+		m.warn(fmt.Sprintf("a range's last batch is delivered whole, with records past the stop: %v", err))
 	}
-	m.deliverBatch(now, c, b, first)
+	m.deliverBatch(now, fetch, c, b, first)
 	c.isDelivered = true
 	return b.Bytes()
 }
 
 // deliverBatch records that the application gets a batch, of which it reads the offsets from first on.
-func (m *Machine) deliverBatch(now time.Time, c *cursor, b batch.Batch, first int64) {
+func (m *Machine) deliverBatch(now time.Time, fetch *Fetch, c *cursor, b batch.Batch, first int64) {
 	m.hasDelivered = true
 	if !b.IsMarker && !b.IsAborted {
 		if last, found := m.decoder.LastOffset(b, first, c.Stop); found {
@@ -204,10 +300,9 @@ func (m *Machine) deliverBatch(now time.Time, c *cursor, b batch.Batch, first in
 			c.hole.from = last + 1
 		}
 		if last, found := m.decoder.LastOffset(b, max(first, c.Stop), b.Last+1); found {
-			c.hasRecordAfter = true
 			c.hole.from = last + 1
 		}
-		m.chargeBatch(now, b, first)
+		m.chargeBatch(now, fetch, b, first)
 	}
 
 	if b.Last >= c.next && !c.isDelivered {
@@ -218,40 +313,41 @@ func (m *Machine) deliverBatch(now time.Time, c *cursor, b batch.Batch, first in
 	c.isDelivered = c.isDelivered || c.next >= c.limit
 }
 
-func (m *Machine) chargeBatch(now time.Time, b batch.Batch, first int64) {
-	records := max(0, b.Last+1-first)
-	if !b.IsLegacy {
-		records = min(records, b.Count())
+func (m *Machine) chargeBatch(now time.Time, fetch *Fetch, b batch.Batch, first int64) {
+	records := recordsIn(b, first, math.MaxInt64)
+	fetch.room -= records
+	if fetch.readsOn {
+		m.extras.charge(now, records)
 	}
-	m.limiter.recordBytes = int64(len(b.Bytes())) / max(1, records, b.Count())
+	m.limiter.recordBytes = int64(len(b.Bytes()))/max(1, records, b.Count()) + 1
 
 	cost := m.limiter.charge(now, records)
 	if cost > maxQuietBurst {
-		m.warn("the producer's batches are too large for --rate: they are delivered whole, " +
+		m.warn("the producer's batches are large for --rate: hundreds of records can arrive at once, " +
 			"so the limit holds only on average")
 	}
 }
 
-// addEmptyPartition adds a partition without records to a response. Java rejects a response that lacks one.
-func addEmptyPartition(resp *kmsg.FetchResponse, c *cursor) {
+// addTo adds the partition to a response. Java rejects a response that lacks one.
+func (e emptyPartition) addTo(resp *kmsg.FetchResponse) {
 	i := slices.IndexFunc(resp.Topics, func(t kmsg.FetchResponseTopic) bool {
 		if t.Topic != "" {
-			return t.Topic == c.Topic
+			return t.Topic == e.topic
 		}
-		return t.TopicID == c.TopicID
+		return t.TopicID == e.topicID
 	})
 	if i < 0 {
 		i = len(resp.Topics)
-		resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: c.Topic, TopicID: c.TopicID})
+		resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: e.topic, TopicID: e.topicID})
 	}
 
 	p := kmsg.NewFetchResponseTopicPartition()
-	p.Partition = c.Partition
-	p.HighWatermark = c.end
-	p.LastStableOffset = c.lastStable
+	p.Partition = e.partition
+	p.HighWatermark = e.end
+	p.LastStableOffset = e.lastStable
 	if quirks.ExpectsRecordsBeforeEnd(resp) {
-		p.HighWatermark = c.lastFetch
-		p.LastStableOffset = c.lastFetch
+		p.HighWatermark = e.offset
+		p.LastStableOffset = e.offset
 	}
 	p.RecordBatches = []byte{}
 	resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -122,9 +123,9 @@ func TestCommitOfTheLastRecordsOwnOffsetIsNotEnough(t *testing.T) {
 	h.commit(14)
 	h.expectFetch(15)
 	h.pass(commitWait)
-	h.expectFetch(15, span(15, 20)...)
-	h.expectFetch(20)
+	h.expectFetch(15)
 	h.pass(usual.StallTimeout)
+	h.pass(lastChance)
 	h.expectFailure(Stalled, "--accept-last-offset")
 }
 
@@ -168,6 +169,7 @@ func TestRandomLogIsFinishedExactlyWhenItsRecordsAreCommitted(t *testing.T) {
 		var got []int64
 		position := start
 		for step := 0; step < 1000 && h.phase == Reading; step++ {
+			h.room = random.Int64N(8)
 			offsets, _ := h.fetch(position, random.Int32N(400))
 			for _, offset := range offsets[:random.IntN(len(offsets)+1)] {
 				got = append(got, offset)
@@ -197,4 +199,108 @@ func (h *harness) fillLog(random *rand.Rand) (all []int64) {
 		all = append(all, offsets...)
 	}
 	return all
+}
+
+func TestLargeBatchArrivesInSmallResponses(t *testing.T) {
+	for codec := range int16(5) {
+		h := joined(t, 100, 1300, usual)
+		h.end = 5000
+		h.log = [][]byte{encode(codec, 0, 1999, span(0, 2000)...)}
+		h.expectFetch(100, span(100, 600)...)
+		h.expectFetch(600, span(600, 1100)...)
+		h.expectFetch(1100, span(1100, 1300)...)
+		if size := len(h.answered.RecordBatches); size > 200*20 {
+			t.Errorf("200 records take %d bytes, so the earlier ones were sent again", size)
+		}
+	}
+}
+
+func TestResponsesAreLargeOnlyWhileTheClientIsFast(t *testing.T) {
+	h := joined(t, 0, 100_000, usual)
+	h.end = 200_000
+	h.log = nil
+	for first := int64(0); first < 100_000; first += 100 {
+		h.log = append(h.log, encode(0, first, first+99, span(first, first+100)...))
+	}
+
+	var offsets []int64
+	var position int64
+	for position < 50_000 {
+		offsets, position = h.fetch(position, 1<<20)
+	}
+	if len(offsets) < 4000 {
+		t.Errorf("a fast client gets %d records at a time", len(offsets))
+	}
+	h.pass(2 * time.Second)
+	h.expectFetch(position, span(position, position+smallResponse)...)
+}
+
+func TestReadingPastTheStopWaitsForTheWholePartAndIsPaced(t *testing.T) {
+	options := usual
+	options.ReadPastStop = true
+	h := joined(t, 0, 10, options)
+	h.log = [][]byte{encode(0, 0, 999, span(0, 1000)...)}
+	other := newCursor(rangefile.Range{Topic: "t", Partition: 1, Stop: 5})
+	h.cursors = append(h.cursors, other)
+
+	h.expectFetch(0, span(0, 10)...)
+	h.pass(commitWait)
+	h.expectFetch(10)
+	other.isDelivered = true
+	h.expectFetch(10, span(10, 110)...)
+	h.expectFetch(110)
+	h.pass(emptyDelay)
+	h.expectFetch(110, span(110, 210)...)
+
+	h.commit(200)
+	h.pass(commitWait)
+	h.expectFetch(210)
+}
+
+func fetchOf(id rangefile.TopicID, partition int32) *kmsg.FetchRequest {
+	return &kmsg.FetchRequest{MaxBytes: maxFetchBytes, Rack: "a", Topics: []kmsg.FetchRequestTopic{
+		{TopicID: id, Partitions: []kmsg.FetchRequestTopicPartition{{Partition: partition}}},
+	}}
+}
+
+func TestNothingOutsideThePartIsFetchedInTheFilesTopics(t *testing.T) {
+	h := joined(t, 0, 10, usual)
+	for _, req := range []*kmsg.FetchRequest{fetchOf(topicID, 1), fetchOf(rangefile.TopicID{2}, 0)} {
+		resp := &kmsg.FetchResponse{Version: 15}
+		h.Deliver(h.now, h.Fetch(h.now, req), resp)
+		if len(req.Topics) > 0 || len(resp.Topics) != 1 {
+			t.Errorf("the broker was asked for %v, and the client got %v", req.Topics, resp.Topics)
+		}
+	}
+}
+
+func TestRateDoesNotSlowATopicOutsideTheFile(t *testing.T) {
+	h := joined(t, 0, 40, Options{Rate: 1, StallTimeout: time.Hour})
+	h.fetch(0, 1<<20)
+	req := fetchOf(rangefile.TopicID{3}, 0)
+	delay := h.Deliver(h.now, h.Fetch(h.now, req), &kmsg.FetchResponse{})
+	if len(req.Topics) != 1 || req.MaxBytes != maxFetchBytes || delay > 0 {
+		t.Errorf("the request became %+v, and its response was delayed by %v", req, delay)
+	}
+}
+
+func TestOnlyLeadersAreAsked(t *testing.T) {
+	h := joined(t, 0, 10, usual)
+	req := fetchOf(topicID, 0)
+	h.Fetch(h.now, req)
+	if req.Rack != "" {
+		t.Errorf("the request names the rack %q", req.Rack)
+	}
+}
+
+func TestEmptyThrottledResponseIsUnchanged(t *testing.T) {
+	h := joined(t, 0, 10, usual)
+	h.fetch(0, 1<<20)
+	req := fetchOf(topicID, 0)
+	req.Topics[0].Partitions[0].FetchOffset = 10
+	resp := &kmsg.FetchResponse{ThrottleMillis: 100}
+	h.Deliver(h.now, h.Fetch(h.now, req), resp)
+	if warnings := h.Progress().Warnings; len(resp.Topics) > 0 || len(warnings) != 1 {
+		t.Errorf("the client got %v, and the user %q", resp.Topics, warnings)
+	}
 }

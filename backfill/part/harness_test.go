@@ -30,6 +30,7 @@ type harness struct {
 	logStart  int64
 	aborted   []kmsg.FetchResponseTopicPartitionAbortedTransaction
 	version   int16
+	room      int64 // replaces the number of records in a response, unless it is 0
 
 	asked    *kmsg.FetchRequest // what the broker got last
 	answered kmsg.FetchResponseTopicPartition
@@ -47,7 +48,8 @@ func newHarness(t *testing.T, start, stop int64, options Options) *harness {
 	defer client.Close()
 
 	ranges := rangefile.Ranges{{Topic: "t", TopicID: topicID, Start: start, Stop: stop}}
-	h := &harness{T: t, Machine: New("g", ranges, options, batch.NewDecoder(client)), now: time.Unix(1e9, 0), version: 15}
+	task := Task{Group: "g", Ranges: ranges, FileTopics: map[string]rangefile.TopicID{"other": {2}}}
+	h := &harness{T: t, Machine: New(task, options, batch.NewDecoder(client)), now: time.Unix(1e9, 0), version: 15}
 	h.end = 1000
 	h.described = group.Description{State: "Stable", Offsets: []group.OffsetDescription{{Topic: "t", Offset: start}}}
 	for first := int64(0); first < 40; first += 10 {
@@ -60,6 +62,18 @@ func joined(t *testing.T, start, stop int64, options Options) *harness {
 	h := newHarness(t, start, stop, options)
 	h.join("t")
 	return h
+}
+
+// child is like joined, for an application that is the worker's child.
+func child(t *testing.T, start, stop int64, options Options) *harness {
+	h := joined(t, start, stop, options)
+	h.task.SeesExit = true
+	return h
+}
+
+func (h *harness) leave() {
+	h.send(&kmsg.LeaveGroupRequest{Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: "a"}}})
+	h.described.Members = nil
 }
 
 func span(from, stop int64) (offsets []int64) {
@@ -105,13 +119,14 @@ func (h *harness) send(req kmsg.Request) (pauseGroup string, ok bool) {
 	if !Inspects(kmsg.Key(req.Key())) {
 		return "", true
 	}
-	return h.Admit(kmsg.Key(req.Key()), req)
+	return h.Admit(h.now, kmsg.Key(req.Key()), req)
 }
 
 func (h *harness) join(topic string) {
 	h.Connected()
 	h.send(&kmsg.JoinGroupRequest{Group: "g", ProtocolType: "consumer"})
 	h.described.Members = []group.MemberDescription{{MemberName: group.MemberName{ID: "a"}, Topics: []string{topic}}}
+	h.described.Members[0].Partitions = []group.TopicPartitions{{Topic: topic, Partitions: []int32{0}}}
 	h.pass(0)
 }
 
@@ -131,6 +146,7 @@ func (h *harness) fetch(offset int64, maxBytes int32) (offsets []int64, next int
 		{TopicID: topicID, Partitions: []kmsg.FetchRequestTopicPartition{{FetchOffset: offset}}},
 	}}
 	pending := h.Fetch(h.now, h.asked)
+	pending.room = cmp.Or(h.room, pending.room)
 
 	resp := &kmsg.FetchResponse{Version: h.version}
 	for _, t := range h.asked.Topics {

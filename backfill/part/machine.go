@@ -10,7 +10,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 const (
@@ -19,6 +18,8 @@ const (
 	maxDisconnection = 15 * time.Second
 	// stallWarning is the time without progress after which the user is told why.
 	stallWarning = time.Minute
+	// lastChance is the most time that a stalled application gets to revoke its partitions.
+	lastChance = time.Minute
 )
 
 // Options are the user's choices for a part.
@@ -29,6 +30,21 @@ type Options struct {
 	StallTimeout     time.Duration
 	ReadPastStop     bool
 	AcceptLastOffset bool
+	AcceptAnyExit    bool
+	ReadGroups       []string // other groups that are not paused
+}
+
+// Task is what a worker has been asked to do.
+type Task struct {
+	Group string
+	// Ranges has at most one range per partition. They must have the topics' ids, if the brokers do.
+	Ranges rangefile.Ranges
+	// FileTopics has the ids of the range file's topics, by name. It need not have those of Ranges.
+	FileTopics map[string]rangefile.TopicID
+	// SeesExit means that the application is the worker's child, so that [Machine.Exited] is called.
+	SeesExit bool
+	// SkipsUnreadTopics lets the part continue without the topics that have no subscriber at the join timeout.
+	SkipsUnreadTopics bool
 }
 
 // Phase is the state of a part.
@@ -40,6 +56,8 @@ const (
 	Reading  Phase = "reading"  // some range is not finished
 	Revoking Phase = "revoking" // the caller pauses the whole group, and some member may still have a partition
 	Waiting  Phase = "waiting"  // the application gets time for the work that it has committed in advance
+	Stopping Phase = "stopping" // the caller stops the application, which must end cleanly
+	Leaving  Phase = "leaving"  // a member has left after the last commit, so the application must exit by itself
 	Done     Phase = "done"
 	Failed   Phase = "failed"
 )
@@ -56,17 +74,24 @@ type Progress struct {
 	Committed int64    `json:"committed"`
 	Warnings  []string `json:"warnings,omitempty"` // only ever appended to
 	Failure   *Failure `json:"failure,omitempty"`  // set in Failed
+	// Unread has the ranges that were taken out of the part, because the application does not read their topics.
+	Unread rangefile.Ranges `json:"unread,omitempty"`
+	// Settled has the offsets of a failed part that need not be repeated.
+	Settled rangefile.Ranges `json:"settled,omitempty"`
 }
 
 // Machine is one attempt at a part. It is not safe for concurrent use.
 type Machine struct {
-	group       string
+	task        Task
 	options     Options
 	decoder     *batch.Decoder
 	cursors     []*cursor
 	byPartition map[group.Partition]*cursor
 	topicNames  map[rangefile.TopicID]string
+	fileTopics  map[string]bool
+	unread      rangefile.Ranges
 	limiter     limiter
+	extras      extras
 
 	phase      Phase
 	failure    *Failure
@@ -79,39 +104,59 @@ type Machine struct {
 	verifiedAt time.Time // when the topics last had their ids
 	sawStall   bool
 	sawOutage  bool
+	// isLastChance means that Revoking began because of a stall, in the hope of a commit.
+	isLastChance bool
+
+	exit *Exit // nil while the application runs
+	// hasLostMember and isInDoubt limit what a failed part settles (end.go).
+	hasLostMember bool
+	isInDoubt     bool
 
 	connections    int
-	disconnectedAt time.Time // when a connection last closed
-	members        []string  // in the latest snapshot
+	disconnectedAt time.Time       // when a connection last closed
+	holders        map[string]bool // the members that have had a partition of the part, by id
 	otherGroups    map[string]bool
+	sawConnection  bool
+	sawSASL        bool
+	sawFetch       bool
 	sawJoin        bool
 	hasDelivered   bool
 }
 
-// New returns the Machine for some ranges, at most one per partition. They must have the topics' ids, if the brokers do.
-func New(id string, ranges rangefile.Ranges, options Options, decoder *batch.Decoder) *Machine {
+// New returns the Machine for a task.
+func New(task Task, options Options, decoder *batch.Decoder) *Machine {
 	m := &Machine{
-		group:       id,
+		task:        task,
 		options:     options,
 		decoder:     decoder,
 		byPartition: map[group.Partition]*cursor{},
 		topicNames:  map[rangefile.TopicID]string{},
+		fileTopics:  map[string]bool{},
 		limiter:     limiter{rate: options.Rate},
 		phase:       Joining,
+		holders:     map[string]bool{},
 		otherGroups: map[string]bool{},
 	}
-	for _, r := range ranges {
+	for name, id := range task.FileTopics {
+		m.topicNames[id] = name
+		m.fileTopics[name] = true
+	}
+	for _, r := range task.Ranges {
 		c := newCursor(r)
 		m.cursors = append(m.cursors, c)
 		m.byPartition[group.Partition{Topic: r.Topic, Index: r.Partition}] = c
 		m.topicNames[r.TopicID] = r.Topic
+		m.fileTopics[r.Topic] = true
 	}
 	return m
 }
 
 // Progress returns the state of the part.
 func (m *Machine) Progress() Progress {
-	p := Progress{Phase: m.phase, Joined: !m.joinedAt.IsZero(), Warnings: m.warnings, Failure: m.failure}
+	p := Progress{
+		Phase: m.phase, Joined: !m.joinedAt.IsZero(), Warnings: m.warnings, Failure: m.failure,
+		Unread: m.unread, Settled: m.settled(),
+	}
 	for _, c := range m.cursors {
 		delivered := c.next
 		if c.isDelivered {
@@ -131,6 +176,9 @@ func (m *Machine) Progress() Progress {
 
 // Fail ends the part, unless it has a result already.
 func (m *Machine) Fail(failure *Failure) {
+	if failure.Cause != Interrupted && failure.Cause != Stalled {
+		m.isInDoubt = true
+	}
 	if !m.phase.IsFinal() {
 		m.phase = Failed
 		m.failure = failure
@@ -140,6 +188,22 @@ func (m *Machine) Fail(failure *Failure) {
 func (m *Machine) failf(cause Cause, format string, args ...any) {
 	m.Fail(Failuref(cause, format, args...))
 }
+
+// failHere is like failf, for a failure that the records at the committed offsets may have caused.
+func (m *Machine) failHere(cause Cause, format string, args ...any) {
+	failure := Failuref(cause, format, args...)
+	if m.hasDelivered {
+		var offsets []int64
+		for _, c := range m.cursors {
+			offsets = append(offsets, max(c.Start, c.lastCommit))
+		}
+		failure.Position = fmt.Sprint(offsets)
+	}
+	m.Fail(failure)
+}
+
+// Clarify replaces the failure of a part with its underlying reason.
+func (m *Machine) Clarify(reason *Failure) { m.failure = reason }
 
 func (m *Machine) warn(text string) {
 	if !slices.Contains(m.warnings, text) {
@@ -154,30 +218,16 @@ func (m *Machine) Started(now time.Time) {
 	}
 }
 
-// Exited records that the application has exited. status is how, as in "exit status 1".
-func (m *Machine) Exited(status string) {
-	if m.sawJoin {
-		m.failf(Interrupted, "the application exited (%s), with %s", status, m.describePosition())
-		return
-	}
-	m.failf(Interrupted, "the application exited (%s) before it joined group %s through the worker. %s",
-		status, phrase.Group(m.group), bypassWarning)
-}
-
 // Connected records a new client connection.
-func (m *Machine) Connected() { m.connections++ }
+func (m *Machine) Connected() {
+	m.connections++
+	m.sawConnection = true
+}
 
 // Disconnected records the end of a client connection.
 func (m *Machine) Disconnected(now time.Time) {
 	m.connections--
 	m.disconnectedAt = now
-}
-
-// loseMember fails the part if a member may have taken records with it that it has committed but not processed.
-func (m *Machine) loseMember(what string) {
-	if m.hasDelivered {
-		m.failf(Interrupted, "%s, with %s", what, m.describePosition())
-	}
 }
 
 func (m *Machine) describePosition() string {
@@ -187,12 +237,12 @@ func (m *Machine) describePosition() string {
 	return "everything committed but perhaps not processed"
 }
 
-// TopicsChecked records the result of a check of the topics' ids that began at the given time. An error other than a
-// *Failure means that the upstream cluster has not responded.
+// TopicsChecked records the result of a check of the topics' ids that began at the given time. Only a *Failure with
+// missing ranges is believed: a broker that is starting can deny that a topic exists.
 func (m *Machine) TopicsChecked(began time.Time, err error) {
 	failure, isFailure := errors.AsType[*Failure](err)
 	switch {
-	case isFailure:
+	case isFailure && len(failure.Missing) > 0:
 		m.Fail(failure)
 	case err != nil:
 		m.sawOutage = true
@@ -206,7 +256,7 @@ func (m *Machine) Observe(now time.Time, described *group.Description) {
 	m.observeOffsets(now, described)
 	m.observeMembers(described)
 	if m.connections == 0 && now.Sub(m.disconnectedAt) >= maxDisconnection {
-		m.loseMember("the application has disconnected")
+		m.loseMember(now, "the application has disconnected")
 	}
 
 	switch m.phase {
@@ -218,9 +268,7 @@ func (m *Machine) Observe(now time.Time, described *group.Description) {
 			c.releaseEnd(now.Sub(m.progressAt))
 		}
 		if m.firstUnfinished() == nil {
-			m.phase = Revoking
-			m.finishedAt = now
-			m.progressAt = now
+			m.finish(now, Revoking)
 		}
 	case Revoking:
 		if hasRevokedAll(described) {
@@ -229,19 +277,44 @@ func (m *Machine) Observe(now time.Time, described *group.Description) {
 			m.progressAt = m.waitUntil
 		}
 	case Waiting:
-		m.awaitEnd(described)
+		m.awaitEnd(now, described)
+	case Leaving:
+		m.awaitExit()
+	default:
+		return
 	}
-	m.checkStall(now.Sub(m.progressAt))
+	m.checkStall(now)
 }
 
-func (m *Machine) checkStall(stalledFor time.Duration) {
+// finish enters a phase in which nothing more is to be delivered.
+func (m *Machine) finish(now time.Time, phase Phase) {
+	m.phase = phase
+	m.finishedAt = now
+	m.progressAt = now
+}
+
+func (m *Machine) checkStall(now time.Time) {
+	stalledFor := now.Sub(m.progressAt)
+	limit := m.options.StallTimeout
+	if m.isLastChance && m.firstUnfinished() != nil {
+		limit = min(limit, lastChance)
+	}
+
 	switch {
-	case stalledFor >= m.options.StallTimeout:
-		m.failf(Stalled, "no progress for --stall-timeout (%v): %s", m.options.StallTimeout, m.explainStall())
+	case stalledFor >= limit && m.phase == Reading && m.isAllDelivered():
+		// Many applications commit what is left when they lose their partitions.
+		m.isLastChance = true
+		m.finish(now, Revoking)
+	case stalledFor >= limit:
+		m.failStalled()
 	case stalledFor >= stallWarning && !m.sawStall:
 		m.sawStall = true
 		m.warn(fmt.Sprintf("no progress for %v: %s", stallWarning, m.explainStall()))
 	}
+}
+
+func (m *Machine) failStalled() {
+	m.failHere(Stalled, "no progress for --stall-timeout (%v): %s", m.options.StallTimeout, m.explainStall())
 }
 
 func (m *Machine) observeOffsets(now time.Time, described *group.Description) {
@@ -256,32 +329,35 @@ func (m *Machine) observeOffsets(now time.Time, described *group.Description) {
 			m.progressAt = latest(m.progressAt, now)
 		}
 		c.committed = o.Offset
-		c.committedAt = now
+		m.noteCommit(now, c)
 	}
-}
-
-func (m *Machine) observeMembers(described *group.Description) {
-	var present []string
-	for _, member := range described.Members {
-		present = append(present, member.ID)
-	}
-	for _, id := range m.members {
-		if !slices.Contains(present, id) {
-			m.loseMember("a consumer timed out or was replaced")
-		}
-	}
-	m.members = present
 }
 
 func (m *Machine) awaitJoin(now time.Time, described *group.Description) {
-	switch {
-	case len(m.missingTopics(described)) == 0:
-		m.phase = Reading
-		m.joinedAt = now
-		m.progressAt = latest(m.progressAt, now)
-	case !m.startedAt.IsZero() && now.Sub(m.startedAt) >= m.options.JoinTimeout:
-		m.Fail(m.joinFailure(described))
+	missing := m.missingTopics(described)
+	if len(missing) > 0 {
+		if m.startedAt.IsZero() || now.Sub(m.startedAt) < m.options.JoinTimeout {
+			return
+		}
+		readsOthers := len(missing) < len(m.task.Ranges.Topics())
+		if !m.task.SkipsUnreadTopics || !readsOthers || m.sawOutage {
+			m.Fail(m.joinFailure(described))
+			return
+		}
+		m.skipTopics(missing)
 	}
+
+	m.phase = Reading
+	m.joinedAt = now
+	m.progressAt = latest(m.progressAt, now)
+}
+
+// skipTopics takes topics out of the part.
+func (m *Machine) skipTopics(topics []string) {
+	isSkipped := func(c *cursor) bool { return slices.Contains(topics, c.Topic) }
+	m.unread = m.task.Ranges.OfTopics(topics...)
+	m.cursors = slices.DeleteFunc(m.cursors, isSkipped)
+	maps.DeleteFunc(m.byPartition, func(_ group.Partition, c *cursor) bool { return isSkipped(c) })
 }
 
 // missingTopics returns the part's topics to which no member subscribes.
@@ -309,18 +385,4 @@ func hasRevokedAll(described *group.Description) bool {
 		return false
 	}
 	return described.State == "Stable" && !control.Reassign && len(control.Holding) == 0
-}
-
-// awaitEnd ends the final wait. A session can outlast that wait, so each member must show that it has survived.
-func (m *Machine) awaitEnd(described *group.Description) {
-	isSilent := func(member group.MemberDescription) bool { return member.LastSeen.Before(m.waitUntil) }
-	if slices.ContainsFunc(described.Members, isSilent) || m.verifiedAt.Before(m.finishedAt) {
-		return
-	}
-
-	if c := m.firstUnfinished(); c != nil {
-		m.failf(Interrupted, "the application moved its offset in %s back to %d", c.name(), c.committed)
-		return
-	}
-	m.phase = Done
 }

@@ -2,9 +2,12 @@ package part
 
 import (
 	"io"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -30,7 +33,6 @@ func TestPartIsDoneAfterTheFinalWait(t *testing.T) {
 	h.pass(28 * time.Second)
 	h.expectPhase(Waiting)
 	h.pass(time.Second)
-	h.Exited("signal: terminated")
 	h.expectPhase(Done)
 }
 
@@ -46,19 +48,24 @@ func TestSilentMemberOrUnverifiedTopicPreventsSuccess(t *testing.T) {
 	h.Observe(later, &h.described)
 	h.expectPhase(Waiting)
 
-	h.TopicsChecked(later, Failuref(BadRange, "recreated"))
+	h.TopicsChecked(later, Failuref(BadRange, "access is denied"))
+	h.expectPhase(Waiting)
+
+	h.TopicsChecked(later, &Failure{Cause: BadRange, Message: "recreated", Missing: h.task.Ranges})
 	h.expectFailure(BadRange, "recreated")
 }
 
 func TestDisturbanceInTheFinalWaitFails(t *testing.T) {
 	for text, disturb := range map[string]func(*harness){
-		"exited":         func(h *harness) { h.Exited("exit status 0") },
-		"disconnected":   func(h *harness) { h.Disconnected(h.now) },
-		"left":           func(h *harness) { h.send(&kmsg.LeaveGroupRequest{Group: "g"}) },
-		"left the group": func(h *harness) { h.send(&kmsg.ConsumerGroupHeartbeatRequest{Group: "g", MemberEpoch: -2}) },
-		"timed out":      func(h *harness) { h.described.Members = nil },
-		"was replaced":   func(h *harness) { h.described.Members[0].ID = "b" },
-		"back to 4":      func(h *harness) { h.commit(4) },
+		"exited":           func(h *harness) { h.Exited(h.now, Exit{Outcome: Errored, Status: "exit status 1"}) },
+		"disconnected":     func(h *harness) { h.Disconnected(h.now) },
+		"A Job cannot see": func(h *harness) { h.send(&kmsg.LeaveGroupRequest{Group: "g", MemberID: "a"}) },
+		"left the group": func(h *harness) {
+			h.send(&kmsg.ConsumerGroupHeartbeatRequest{Group: "g", MemberID: "a", MemberEpoch: -2})
+		},
+		"timed out":    func(h *harness) { h.described.Members = nil },
+		"was replaced": func(h *harness) { h.described.Members[0].ID = "b" },
+		"back to 4":    func(h *harness) { h.commit(4) },
 	} {
 		h := waiting(t)
 		disturb(h)
@@ -71,6 +78,9 @@ func TestJoinTimeoutExplainsWhatTheApplicationDid(t *testing.T) {
 	for text, act := range map[string]func(*harness){
 		"no connection":          func(*harness) {},
 		"assign()":               func(h *harness) { h.Connected(); h.expectFetch(0) },
+		"SASL request":           func(h *harness) { h.Connected(); h.send(&kmsg.SASLHandshakeRequest{}) },
+		"TLS handshake":          func(h *harness) { h.Connected(); h.SawTLS() },
+		"address of its own":     func(h *harness) { h.Connected() },
 		"joined only other":      func(h *harness) { h.send(&kmsg.ConsumerGroupHeartbeatRequest{Group: "other"}) },
 		"did not subscribe to t": func(h *harness) { h.join("u") },
 	} {
@@ -102,6 +112,13 @@ func TestRequestsThatCouldHarmProductionAreRefused(t *testing.T) {
 		&kmsg.DeleteGroupsRequest{},
 		&kmsg.JoinGroupRequest{ProtocolType: "connect"},
 		&kmsg.JoinGroupRequest{ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "stream"}}},
+		&kmsg.JoinGroupRequest{
+			Group: "g", ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "faust"}},
+		},
+		&kmsg.JoinGroupRequest{Group: "g", ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{
+			{Name: "range", Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"t", "changelog__g--t--x"}}).AppendTo(nil)},
+		}},
+		&kmsg.ConsumerGroupHeartbeatRequest{Group: "g", SubscribedTopicNames: []string{"changelog__g--t--x"}},
 		&kmsg.SyncGroupRequest{GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberAssignment: []byte("{}")}}},
 		&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{
 			{ResourceType: kmsg.ConfigResourceTypeGroupConfig},
@@ -115,5 +132,77 @@ func TestRequestsThatCouldHarmProductionAreRefused(t *testing.T) {
 			t.Errorf("%#v was admitted", req)
 		}
 		h.expectFailure(Unsupported, "did not reach Kafka")
+	}
+}
+
+func TestOtherGroupIsNamedAndPausedUnlessItMayRead(t *testing.T) {
+	options := usual
+	options.ReadGroups = []string{"prices"}
+	h := joined(t, 0, 10, options)
+	for id, want := range map[string]string{"prices": "", "audit": "audit"} {
+		if paused, _ := h.send(&kmsg.JoinGroupRequest{Group: id, ProtocolType: "consumer"}); paused != want {
+			t.Errorf("a join of %s pauses %q, want %q", id, paused, want)
+		}
+	}
+	if got := h.Progress().Warnings; len(got) != 1 || !strings.Contains(got[0], "--read-group audit") {
+		t.Errorf("got the warnings %q, want one about audit", got)
+	}
+}
+
+func TestMemberThatNeverHadAPartitionMayComeAndGo(t *testing.T) {
+	h := joined(t, 0, 10, usual)
+	h.fetch(0, 1<<20)
+	for _, id := range []string{"b", "c"} {
+		h.described.Members = append(h.described.Members[:1], group.MemberDescription{
+			MemberName: group.MemberName{ID: id}, Topics: []string{"retry"},
+		})
+		h.pass(time.Second)
+	}
+	h.send(&kmsg.LeaveGroupRequest{Group: "g", MemberID: "c"})
+	h.expectPhase(Reading)
+
+	// The other one counts even after a rebalance has taken its partition.
+	h.described.Members[0].Partitions = nil
+	h.pass(time.Second)
+	h.leave()
+	h.expectFailure(Interrupted, "a consumer left")
+}
+
+func TestStallAfterTheLastDeliveryAcceptsTheCommitOfARevocation(t *testing.T) {
+	for offset, want := range map[int64]Phase{10: Done, 5: Failed} {
+		h := joined(t, 0, 10, usual)
+		h.fetch(0, 1<<20)
+		h.pass(usual.StallTimeout)
+		h.expectPhase(Revoking)
+		h.commit(offset)
+		h.pause()
+		h.pass(usual.FinalWait)
+		h.expectPhase(want)
+	}
+}
+
+func TestStallBeforeTheLastDeliveryFails(t *testing.T) {
+	h := joined(t, 0, 40, usual)
+	h.fetch(0, 1)
+	h.pass(usual.StallTimeout)
+	h.expectFailure(Stalled, "fetched nothing from offset 10")
+	if h.failure.Position == "" {
+		t.Error("the failure has no position, so it would be repeated")
+	}
+}
+
+func TestFirstCopyContinuesWithoutATopicThatItDoesNotRead(t *testing.T) {
+	h := newHarness(t, 0, 10, usual)
+	retired := rangefile.Ranges{{Topic: "retired", Stop: 5}}
+	h.Machine = New(Task{Group: "g", Ranges: h.task.Ranges.Union(retired), SkipsUnreadTopics: true}, usual, h.decoder)
+	h.Started(h.now)
+	h.join("t")
+	h.fetch(0, 1<<20)
+	h.commit(10)
+	h.pass(usual.JoinTimeout)
+	h.pass(0)
+	h.expectPhase(Revoking)
+	if got := h.Progress().Unread; !slices.Equal(got, retired) {
+		t.Errorf("%v are unread, want %v", got, retired)
 	}
 }

@@ -3,8 +3,11 @@ package part
 import (
 	"cmp"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -39,7 +42,7 @@ var forbidden = map[kmsg.Key]string{
 func Inspects(key kmsg.Key) bool {
 	switch key {
 	case kmsg.InitProducerID, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.LeaveGroup, kmsg.ConsumerGroupHeartbeat,
-		kmsg.OffsetCommit, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs:
+		kmsg.OffsetCommit, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs, kmsg.SASLHandshake:
 		return true
 	}
 	return forbidden[key] != ""
@@ -47,8 +50,8 @@ func Inspects(key kmsg.Key) bool {
 
 // Admit reports whether a request may be executed, and fails the part if not. req is nil if it could not be decoded.
 // If the request joins a group other than the part's, the caller must pause that group first.
-func (m *Machine) Admit(key kmsg.Key, req kmsg.Request) (pauseGroup string, ok bool) {
-	if reason := cmp.Or(forbidden[key], objection(req)); reason != "" {
+func (m *Machine) Admit(now time.Time, key kmsg.Key, req kmsg.Request) (pauseGroup string, ok bool) {
+	if reason := cmp.Or(forbidden[key], objection(req), m.objectToFramework(req)); reason != "" {
 		m.failf(Unsupported, "the application %s; its %s request was refused, and did not reach Kafka",
 			reason, key.Name())
 		return "", false
@@ -57,17 +60,24 @@ func (m *Machine) Admit(key kmsg.Key, req kmsg.Request) (pauseGroup string, ok b
 	switch req := req.(type) {
 	case *kmsg.JoinGroupRequest:
 		return m.noteJoin(req.Group), true
+	case *kmsg.SASLHandshakeRequest:
+		// The login is passed to a broker, which may accept it.
+		m.sawSASL = true
+		m.warn("the application sends a SASL request; if that fails, turn its SASL off, and use --upstream-config")
 	case *kmsg.LeaveGroupRequest:
-		m.noteLeave(req.Group)
+		m.noteLeave(now, req.Group, req.MemberID)
+		for _, member := range req.Members {
+			m.noteLeave(now, req.Group, member.MemberID)
+		}
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		if req.MemberEpoch == 0 {
 			return m.noteJoin(req.Group), true
 		}
 		if req.MemberEpoch < 0 {
-			m.noteLeave(req.Group)
+			m.noteLeave(now, req.Group, req.MemberID)
 		}
 	case *kmsg.OffsetCommitRequest:
-		if req.Group == m.group {
+		if req.Group == m.task.Group {
 			m.checkCommit(req)
 		}
 	}
@@ -114,19 +124,63 @@ func objection(req kmsg.Request) string {
 	return ""
 }
 
+// objectToFramework returns why the framework that sends a join cannot work with a part's partitions, or "".
+func (m *Machine) objectToFramework(req kmsg.Request) string {
+	switch req := req.(type) {
+	case *kmsg.JoinGroupRequest:
+		for _, p := range req.Protocols {
+			// The topics come first, so an error in the later fields does not matter.
+			var subscription kmsg.ConsumerMemberMetadata
+			_ = subscription.ReadFrom(p.Metadata)
+			if reason := m.objectToSubscription(req.Group, p.Name, subscription.Topics); reason != "" {
+				return reason
+			}
+		}
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		return m.objectToSubscription(req.Group, "", req.SubscribedTopicNames)
+	}
+	return ""
+}
+
+func (m *Machine) objectToSubscription(id, assignor string, topics []string) string {
+	framework := quirks.FrameworkOf(assignor, id, topics)
+	hasChangelog := slices.ContainsFunc(topics, func(topic string) bool { return quirks.IsChangelog(assignor, id, topic) })
+	isOwnGroup := id == m.task.Group
+	getsRecords := isOwnGroup || slices.Contains(m.options.ReadGroups, id)
+
+	switch {
+	case hasChangelog && getsRecords:
+		return fmt.Sprintf("uses %s with state, whose changelogs it would share with production", framework.Name)
+	case framework.ChecksAssignment && isOwnGroup:
+		return fmt.Sprintf("uses %s, whose assignor cannot be limited to some partitions", framework.Name)
+	}
+	return ""
+}
+
+// SawTLS records that a client has started a TLS handshake with a worker that has no certificate.
+func (m *Machine) SawTLS() {
+	const text = "the application started a TLS handshake with the worker: turn its TLS and SASL off, " +
+		"and give their settings to --upstream-config"
+	if m.sawJoin {
+		m.warn(text)
+		return
+	}
+	m.failf(NotJoined, text)
+}
+
 func (m *Machine) noteJoin(id string) (pauseGroup string) {
-	if id == m.group {
+	if id == m.task.Group {
 		m.sawJoin = true
 		return ""
 	}
-	m.otherGroups[id] = true
-	return id
-}
 
-func (m *Machine) noteLeave(id string) {
-	if id == m.group {
-		m.loseMember("a consumer left the group")
+	m.otherGroups[id] = true
+	if slices.Contains(m.options.ReadGroups, id) {
+		return ""
 	}
+	m.warn(fmt.Sprintf("the application has also joined group %s, which gets no records. If it needs them, "+
+		"as for a lookup table, stop now and add --read-group %s", phrase.Group(id), phrase.Escape(phrase.ShellQuote(id))))
+	return id
 }
 
 // checkCommit fails the part if a commit covers records that have not been delivered.
@@ -138,6 +192,10 @@ func (m *Machine) checkCommit(req *kmsg.OffsetCommitRequest) {
 				continue
 			}
 			c.lastCommit = p.Offset
+			if req.MemberID != "" && p.Offset > max(c.Start, c.committed) {
+				// It may have got its partition since the latest snapshot.
+				m.holders[req.MemberID] = true
+			}
 			if p.Offset > c.next {
 				m.failf(Skipped, "the application committed offset %d of %s, but has fetched only up to %d: "+
 					"it seeks by itself, or the records have expired", p.Offset, c.name(), c.next)

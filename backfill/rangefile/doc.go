@@ -5,5 +5,6 @@
 // docs/internals/formats.md describes the format.
 //
 // A file's ranges are a set of offsets (ranges.go), which can be joined with another, reduced by another, and split
-// into parts for workers. Changes on disk are atomic and durable (disk.go).
+// into parts for workers. Changes on disk are atomic and durable (disk.go). A list of finished ranges has the same format
+// (done.go).
 package rangefile

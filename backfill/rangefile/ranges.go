@@ -65,6 +65,23 @@ func (rs Ranges) Topics() (names []string) {
 	return slices.Compact(names)
 }
 
+// OfTopics returns the offsets in some topics.
+func (rs Ranges) OfTopics(names ...string) Ranges {
+	return slices.DeleteFunc(rs.normalized(), func(r Range) bool { return !slices.Contains(names, r.Topic) })
+}
+
+// Intersect returns the offsets that are in both rs and other.
+func (rs Ranges) Intersect(other Ranges) Ranges { return rs.Subtract(rs.Subtract(other)) }
+
+// String formats the first few ranges for a message.
+func (rs Ranges) String() string {
+	var names []string
+	for _, r := range rs {
+		names = append(names, r.String())
+	}
+	return phrase.ShortList(names, " and ")
+}
+
 // Union returns the offsets that are in rs or in other.
 func (rs Ranges) Union(other Ranges) Ranges { return slices.Concat(rs, other).normalized() }
 
@@ -121,6 +138,48 @@ func (rs Ranges) Split(n int) (parts []Ranges) {
 		parts = append(parts, piece.layers()...)
 	}
 	return parts
+}
+
+// Slice returns parts of which the Ith has the Ith slice of each partition. So a part has work for every thread of an
+// application, and the first part has every partition. n must be positive.
+//
+// No slice spans a gap. There are fewer than n parts if no partition has n offsets, and can be more if a partition has
+// several ranges. As with Split, the result must stay the same in every version.
+func (rs Ranges) Slice(n int) []Ranges {
+	var all Ranges
+	for rest := rs.normalized(); len(rest) > 0; {
+		end := 1
+		for end < len(rest) && compareLogs(rest[0], rest[end]) == 0 {
+			end++
+		}
+		for i, count := range rest[:end].sliceCounts(n) {
+			all = append(all, slices.Concat(rest[i:i+1].Split(count)...)...)
+		}
+		rest = rest[end:]
+	}
+	return all.layers()
+}
+
+// sliceCounts returns into how many slices each range of a partition is cut. The range with the largest slices gets one
+// more, until there are n, and none is more than half above an Nth of the partition. That tolerance lets the remainders
+// of n interrupted parts stay n parts.
+func (rs Ranges) sliceCounts(n int) []int {
+	counts := slices.Repeat([]int{1}, len(rs))
+	sizeOf := func(i int) int64 { return rs[i].Count() / int64(counts[i]) }
+	fair := rs.Count()/int64(n) + 1
+
+	for total := len(rs); ; total++ {
+		largest := 0
+		for i := range rs {
+			if sizeOf(i) > sizeOf(largest) {
+				largest = i
+			}
+		}
+		if total >= n && sizeOf(largest)-fair <= fair/2 {
+			return counts
+		}
+		counts[largest]++
+	}
 }
 
 // layers returns the first range of every partition, then the second ones, and so on. rs must be sorted.

@@ -54,9 +54,10 @@ func TestUnionAndSubtractAgreeWithSetsOfOffsets(t *testing.T) {
 
 func TestPartsHaveEveryOffsetOnceAndOneRangePerPartition(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
-	for range 1000 {
+	for round := range 2000 {
 		all := randomRanges(random)
-		parts := all.Split(1 + random.IntN(12))
+		split := []func(int) []Ranges{all.Split, all.Slice}[round%2]
+		parts := split(1 + random.IntN(12))
 
 		var total int64
 		for _, part := range parts {
@@ -86,5 +87,42 @@ func TestSplitCutsEqualPiecesAcrossPartitions(t *testing.T) {
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestSliceGivesEachPartAPieceOfEveryPartition(t *testing.T) {
+	got := Ranges{orders(1, 5, 15), orders(0, 100, 180), orders(2, 0, 1)}.Slice(3)
+	want := []Ranges{
+		{orders(0, 100, 127), orders(1, 5, 9), orders(2, 0, 1)},
+		{orders(0, 127, 154), orders(1, 9, 12)},
+		{orders(0, 154, 180), orders(1, 12, 15)},
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestSliceSharesALongRangeBesideAShortOne(t *testing.T) {
+	got := Ranges{orders(0, 0, 30), orders(0, 31, 1031)}.Slice(2)
+	want := []Ranges{{orders(0, 0, 30)}, {orders(0, 31, 531)}, {orders(0, 531, 1031)}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestResumingDoesNotMultiplyTheParts(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 3))
+	rest := Ranges{orders(0, 0, 100_000), orders(1, 0, 70_000)}
+	for range 5 {
+		parts := rest.Slice(4)
+		if len(parts) != 4 {
+			t.Fatalf("%v became %d parts", rest, len(parts))
+		}
+		for _, part := range parts {
+			for _, r := range part {
+				r.Stop = r.Start + r.Count()*(40+random.Int64N(10))/100
+				rest = rest.Subtract(Ranges{r})
+			}
+		}
 	}
 }

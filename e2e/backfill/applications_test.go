@@ -16,7 +16,7 @@ import (
 func TestOtherGroupGetsNothing(t *testing.T) {
 	t.Parallel()
 	s := simpleScene(t)
-	s.expectExact(s.start(s.app("two-groups")), "other group has 0")
+	s.expectExact(s.start(s.app("two-groups")), "other group has 0", "--read-group "+s.name+"-other")
 
 	groups, err := s.admin().ListGroups(rig.Context(t))
 	rig.Check(t, err)
@@ -53,7 +53,7 @@ func TestApplicationThatNeverConnectsIsStartedOnce(t *testing.T) {
 	s := simpleScene(t)
 	p := s.start(exec.Command("sh", "-c", "echo started; sleep 600"), "--workers", "4", "--join-timeout", "3s")
 	s.expect(p, 1, "did not join group", "joined production")
-	if starts := strings.Count(strings.Join(p.Lines(), "\n"), "\nstarted"); starts != 1 {
+	if starts := strings.Count(strings.Join(p.Lines(), "\n"), "] started"); starts != 1 {
 		t.Errorf("the application was started %d times", starts)
 	}
 }
@@ -71,7 +71,7 @@ func TestBadRecordFailsOnlyItsOwnPart(t *testing.T) {
 	s.addRange(0, 0, 30)
 	s.addRange(0, 31, 100)
 	second := s.start(s.app("plain"), "--workers", "2")
-	s.expect(second, 0, "Done: 49 records")
+	s.expect(second, 0, "Done: 49 offsets")
 	s.checkNoneMissing(first, second)
 }
 
@@ -89,7 +89,7 @@ func TestUnusualCommitsFinish(t *testing.T) {
 	s := simpleScene(t)
 	s.expect(s.start(s.app("commits-by-count"), "--retries", "0", "--stall-timeout", "15s"), 1, "--read-past-stop")
 
-	habits := map[string][]string{"commits-own-offset": nil, "commits-by-count": {"--read-past-stop"}}
+	habits := map[string][]string{"commits-own-offset": {"--accept-last-offset"}, "commits-by-count": {"--read-past-stop"}}
 	rig.RunEach(t, habits, 2, func(t *testing.T, habit string, flags []string) {
 		own := s.forSubtest(t)
 		p := own.start(own.app(habit), flags...)

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -24,17 +25,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-func TestRangeThatExpiresDuringTheRunFails(t *testing.T) {
+func TestRecordsThatExpireDuringTheRunAreListedAndTheRestIsProcessed(t *testing.T) {
 	t.Parallel()
 	s := simpleScene(t)
-	p := s.start(s.app("plain"), "--rate", "3")
+	s.addRange(0, 200, 210)
+	p := s.start(s.app("plain"), "--rate", "3", "--retries", "0")
 	s.await(p, "read ")
 
 	var upTo kadm.Offsets
 	upTo.AddOffset(s.name, 0, 110, -1)
 	_, err := s.admin().DeleteRecords(rig.Context(t), upTo)
 	rig.Check(t, err)
-	s.expect(p, 1, "offsets 20 to 109 have expired")
+	s.expect(p, 1, "offsets 20 to 109 have expired", "Missing: 90 offsets")
+	s.records = s.records[110:]
+	s.checkNoneMissing(p)
 }
 
 // kafkajs fetches by name, and would continue in the new topic.
@@ -62,9 +66,28 @@ func TestInterruptedBackfillContinuesWithUnfinishedParts(t *testing.T) {
 	second := s.start(s.app("plain"))
 	s.await(second, "read ")
 	s.addRange(0, 200, 210)
-	s.expect(second, 0, "Done: 50 records", "has grown", "Done: 10 records")
+	s.expect(second, 0, "Done: 50 offsets", "has grown", "Done: 10 offsets")
 	s.checkNoneMissing(first, second)
 	s.expect(s.start(s.app("plain")), 0, "no records left")
+}
+
+// The application commits each group of records before it processes them, and SIGTERM ends it at once.
+func TestInterruptedPartResumesBeforeItsLastCommits(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, rig.SharedLiveKafka(t), 1)
+	s.produce(0, values(6000))
+	s.addRange(0, 0, 6000)
+	first := s.start(s.app("commits-first"), "--rate", "300")
+	wait.For(t, "half of the records", func() bool {
+		counts, _ := reads(first)
+		return len(counts) >= 3000
+	})
+	rig.Check(t, first.Signal(syscall.SIGINT))
+	s.expect(first, 1, "the next run will repeat")
+
+	second := s.start(s.app("commits-first"))
+	s.expect(second, 0, "Already done in an earlier run")
+	s.checkNoneMissing(first, second)
 }
 
 // securedScene has three brokers, which the backfill reaches with TLS and SCRAM.
@@ -115,11 +138,25 @@ func parentOf(pid int) (parent int, isRunning bool) {
 	return parent, err == nil && state != "Z"
 }
 
-// Each round kills an application, a worker, the launcher and a broker, in a random order and at random times. Every
-// new launcher draws its client. TEST_SEED selects another sequence.
 func TestRandomKillsLoseNoRecord(t *testing.T) {
+	killAtRandom(t, func(s *scene, random *rand.Rand) *exec.Cmd {
+		names := slices.Sorted(maps.Keys(rig.AllWorkers()))
+		name := names[random.IntN(len(names))]
+		t.Logf("launching %s", name)
+		return s.driver(rig.AllWorkers()[name])
+	})
+}
+
+func TestRandomKillsLoseNoRecordThatIsCommittedFirst(t *testing.T) {
+	killAtRandom(t, func(s *scene, _ *rand.Rand) *exec.Cmd { return s.app("commits-first") })
+}
+
+// killAtRandom kills an application, a worker, the launcher and a broker in each round, in a random order and at random
+// times. Every new launcher draws its application. TEST_SEED selects another sequence.
+func killAtRandom(t *testing.T, draw func(*scene, *rand.Rand) *exec.Cmd) {
 	seed := testseed.One(t, 1)
 	random := rand.New(rand.NewPCG(seed, 0))
+	t.Logf("seed %d", seed)
 	s := securedScene(t)
 	for partition, count := range []int{6000, 1000, 1000} {
 		s.produce(int32(partition), values(count))
@@ -128,10 +165,7 @@ func TestRandomKillsLoseNoRecord(t *testing.T) {
 
 	var launchers []*lab.Process
 	launch := func() *lab.Process {
-		names := slices.Sorted(maps.Keys(rig.AllWorkers()))
-		name := names[random.IntN(len(names))]
-		t.Logf("seed %d: launching %s", seed, name)
-		p := s.start(s.driver(rig.AllWorkers()[name]), "--workers", "4", "--parts", "12", "--retries", "10")
+		p := s.start(draw(s, random), "--workers", "4", "--parts", "12", "--retries", "10")
 		launchers = append(launchers, p)
 		return p
 	}

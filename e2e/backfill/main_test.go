@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -157,11 +158,15 @@ func (s *scene) expect(p *lab.Process, wantCode int, wants ...string) {
 
 func (s *scene) await(p *lab.Process, text string) {
 	s.Helper()
-	_, err := p.WaitLine(0, func(line string) bool { return strings.HasPrefix(line, text) })
+	_, err := p.WaitLine(0, func(line string) bool { return strings.HasPrefix(withoutPrefix(line), text) })
 	rig.Check(s.T, err)
 }
 
-func isRead(line string) bool { return strings.HasPrefix(line, "read ") }
+var workerPrefix = regexp.MustCompile(`^\[worker \d+\] `)
+
+func withoutPrefix(line string) string { return workerPrefix.ReplaceAllString(line, "") }
+
+func isRead(line string) bool { return strings.HasPrefix(withoutPrefix(line), "read ") }
 
 // reads returns how often each record was processed, and the time from the first to the last.
 func reads(processes ...*lab.Process) (counts map[record]int, took time.Duration) {
@@ -170,7 +175,7 @@ func reads(processes ...*lab.Process) (counts map[record]int, took time.Duration
 	for _, p := range processes {
 		for _, line := range p.Lines() {
 			var r record
-			if _, err := fmt.Sscanf(line, "read %d %d %d", &micros, &r.partition, &r.offset); err == nil {
+			if _, err := fmt.Sscanf(withoutPrefix(line), "read %d %d %d", &micros, &r.partition, &r.offset); err == nil {
 				counts[r]++
 				first = cmp.Or(first, micros)
 			}

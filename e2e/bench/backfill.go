@@ -91,7 +91,7 @@ func (b *bench) backfill() error {
 	}
 	repeated := -saved.Ranges.Count()
 	for _, line := range launcher.Lines() {
-		if in.note(line) {
+		if _, output, _ := strings.Cut(line, "] "); in.note(output) {
 			repeated++
 		}
 	}

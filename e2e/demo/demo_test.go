@@ -153,7 +153,7 @@ func TestBackfillExampleCountsEachSkippedClickOnce(t *testing.T) {
 	output := d.run(script.String())
 
 	counted := 0
-	for _, match := range regexp.MustCompile(`(?m)^counted (\d+) clicks$`).FindAllStringSubmatch(output, -1) {
+	for _, match := range regexp.MustCompile(`(?m)^\[worker \d+\] counted (\d+) clicks$`).FindAllStringSubmatch(output, -1) {
 		n, err := strconv.Atoi(match[1])
 		rig.Check(t, err)
 		counted += n

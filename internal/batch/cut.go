@@ -16,16 +16,13 @@ const (
 	checkedAt  = checksumAt + 4
 )
 
-const (
-	codecBits = 0b111
-	// maxCutBytes limits the result of Cut. Clients reject responses of about 100 MB.
-	maxCutBytes = 32 << 20
-)
+const codecBits = 0b111
 
 var errCorrupt = errors.New("the record batch is corrupt or has an older format")
 
-// Cut returns a new, uncompressed batch that ends with b's record at the offset last.
-func (d *Decoder) Cut(b Batch, last int64) (Batch, error) {
+// Cut returns a new, uncompressed batch with b's records from the offset first on, which ends with the one at last. Like
+// a batch that compaction has thinned out, it keeps its base offset.
+func (d *Decoder) Cut(b Batch, first, last int64) (Batch, error) {
 	// A new checksum must not hide that the old one was wrong.
 	var header kmsg.RecordBatch
 	if b.IsLegacy || header.ReadFrom(b.encoded) != nil || uint32(header.CRC) != checksum(b.encoded) {
@@ -41,12 +38,9 @@ func (d *Decoder) Cut(b Batch, last int64) (Batch, error) {
 
 	header.Attributes &^= codecBits
 	header.LastOffsetDelta = int32(last - b.First)
-	header.Records, header.NumRecords, err = recordsUpTo(records, header.LastOffsetDelta)
+	header.Records, header.NumRecords, err = recordsBetween(records, int32(first-b.First), header.LastOffsetDelta)
 	if err != nil {
 		return Batch{}, err
-	}
-	if len(header.Records) > maxCutBytes {
-		return Batch{}, ErrTooLarge
 	}
 
 	encoded := header.AppendTo(nil)
@@ -57,8 +51,9 @@ func (d *Decoder) Cut(b Batch, last int64) (Batch, error) {
 	return cut, nil
 }
 
-// recordsUpTo returns the leading records, up to and including the one with an offset delta, and their number.
-func recordsUpTo(records []byte, lastDelta int32) (kept []byte, count int32, err error) {
+// recordsBetween returns the records with the offset deltas from firstDelta up to and including lastDelta, and their
+// number.
+func recordsBetween(records []byte, firstDelta, lastDelta int32) (kept []byte, count int32, err error) {
 	rest := kbin.Reader{Src: records}
 	for {
 		record := kbin.Reader{Src: rest.VarintBytes()}
@@ -69,6 +64,10 @@ func recordsUpTo(records []byte, lastDelta int32) (kept []byte, count int32, err
 			return nil, 0, errCorrupt
 		}
 
+		if delta < firstDelta {
+			records = rest.Src
+			continue
+		}
 		count++
 		if delta == lastDelta {
 			return records[:len(records)-len(rest.Src)], count, nil

@@ -8,9 +8,12 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -39,7 +42,13 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
+// consume reads until SIGTERM, on which it exits with the status in EXIT_AT_SIGTERM, if that is set.
 func consume() error {
+	if status, err := strconv.Atoi(os.Getenv("EXIT_AT_SIGTERM")); err == nil {
+		terminated, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+		context.AfterFunc(terminated, func() { os.Exit(status) })
+	}
+
 	client, err := kgo.NewClient(kgo.SeedBrokers(os.Getenv("KAFKA_BOOTSTRAP_SERVERS")),
 		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.HeartbeatInterval(100*time.Millisecond))
 	for err == nil {
@@ -105,10 +114,10 @@ func TestBackfillProcessesTheFileOnceAndTouchesNoGroup(t *testing.T) {
 	flags := []string{path, "--upstream", addr, "--workers", "2", "--final-wait", "0s", "--force"}
 	application := []string{"--", os.Args[0], "application"}
 	expectRun(t, slices.Concat(flags, application), 0,
-		"10 records in 2 parts", "has 5 hours left", "Order is given up", "add --execute")
+		"10 offsets in 2 parts", "has 5 hours left", "Order is given up", "add --execute")
 
 	execute := slices.Concat(flags, []string{"--execute"}, application)
-	out := expectRun(t, execute, 0, "Done: 10 records")
+	out := expectRun(t, execute, 0, "Done: 10 offsets", "Done does not cover")
 	for offset := range 20 {
 		if got, want := strings.Contains(out, fmt.Sprintf("got %d\n", offset)), offset >= 5 && offset < 15; got != want {
 			t.Errorf("offset %d processed: %v, want %v", offset, got, want)
@@ -166,7 +175,7 @@ func TestListenerOnTheUsualAddressIsRefused(t *testing.T) {
 }
 
 func TestLedgerCountsOnlyForItsGroupNoteAndTopicID(t *testing.T) {
-	l := &ledger{path: filepath.Join(t.TempDir(), "done"), group: "billing", note: ledgerNote + "first"}
+	l := &ledger{path: filepath.Join(t.TempDir(), "done"), group: "billing", note: rangefile.DoneNote + "first"}
 	old := rangefile.Ranges{{Topic: "orders", TopicID: rangefile.TopicID{1}, Stop: 10}}
 	recreated := rangefile.Ranges{{Topic: "orders", TopicID: rangefile.TopicID{2}, Stop: 5}}
 	if err := errors.Join(l.add(old), l.add(recreated)); err != nil {
@@ -186,13 +195,13 @@ func TestLedgerCountsOnlyForItsGroupNoteAndTopicID(t *testing.T) {
 func TestOutputOfWorkersIsMergedByLine(t *testing.T) {
 	var merged output
 	var out bytes.Buffer
-	first, flush := merged.share(&out)
-	second, _ := merged.share(&out)
+	first, flush := merged.share(&out, 0)
+	second, _ := merged.share(&out, 1)
 	fmt.Fprint(first, "one\ntw")
 	fmt.Fprint(second, "other\n")
 	fmt.Fprint(first, "o\nthree")
 	flush()
-	if want := "one\nother\ntwo\nthree\n"; out.String() != want {
+	if want := "[worker 0] one\n[worker 1] other\n[worker 0] two\n[worker 0] three\n"; out.String() != want {
 		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }

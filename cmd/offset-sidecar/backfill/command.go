@@ -26,30 +26,41 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.IntFlag{Name: "workers", Value: 1, Usage: "run `N` copies of the command at a time"},
 		&cli.IntFlag{
 			Name: "parts", DefaultText: "--workers",
-			Usage: "split the work into `N` parts; a part that fails or is interrupted starts again from its beginning",
+			Usage: "split the work into `N` parts, each with a slice of every partition; a crash repeats a part",
 		},
 		&cli.IntFlag{Name: "retries", Value: 3, Usage: "repeat a failed part up to `N` times"},
 		&cli.StringFlag{Name: "done-file", DefaultText: "FILE.done", Usage: "`PATH` of the list of finished ranges"},
+		&cli.StringFlag{
+			Name:  "output-dir",
+			Usage: "append each worker's output to `DIR`/worker-N.log, instead of printing it with a prefix",
+		},
+		&cli.BoolFlag{
+			Name:  "allow-listener",
+			Usage: "run even if something listens on a sidecar's default address, where a copy could join production",
+		},
 	}
 	c := p.NewCommand("backfill FILE -- COMMAND…",
 		"process the records of a range file with extra copies of an application, beside its running group",
 		run, flags, tuning.Flags, subcommand.ExecuteFlag, subcommand.Flags("run", worker.SharedSettings...))
 	c.Description = "'groups range' and 'groups seek --save' write range files. Each copy of COMMAND gets the address of a\n" +
 		"private sidecar in KAFKA_BOOTSTRAP_SERVERS, and its number, from 0, in " + workerVariable + ".\n" +
-		"With --execute, exit code 0 means that every record of the file was delivered and committed."
+		"With --execute, exit code 0 means that every record of the file was delivered and committed, and that\n" +
+		"the application then ended cleanly."
 	return c
 }
 
 // request is the command line.
 type request struct {
-	path     string
-	donePath string
-	command  []string
-	workers  int
-	parts    int
-	retries  int
-	options  tuning.Options
-	config   *settings.Config
+	path          string
+	donePath      string
+	outputDir     string
+	allowListener bool
+	command       []string
+	workers       int
+	parts         int
+	retries       int
+	options       tuning.Options
+	config        *settings.Config
 }
 
 func parseRequest(c *subcommand.Invocation) (r *request, err error) {
@@ -57,7 +68,9 @@ func parseRequest(c *subcommand.Invocation) (r *request, err error) {
 	if r.path, r.command, err = worker.SplitArgs(c); err != nil {
 		return nil, err
 	}
-	r.donePath = cmp.Or(c.String("done-file"), r.path+".done")
+	r.donePath = cmp.Or(c.String("done-file"), rangefile.DonePath(r.path))
+	r.outputDir = c.String("output-dir")
+	r.allowListener = c.Bool("allow-listener") || c.Bool("force")
 
 	for _, name := range []string{"workers", "parts"} {
 		if n := c.Int(name); c.IsSet(name) && (n < 1 || n > maxParts) {
@@ -106,7 +119,7 @@ func run(c *subcommand.Invocation) error {
 		fmt.Fprintln(c.Stdout, "--execute after -- is an argument of the application; put it before --.")
 	}
 	fmt.Fprintln(c.Stdout, subcommand.DryRunNotice(len(p.parts) > 0 && len(p.objections) == 0))
-	return nil
+	return p.missing.err()
 }
 
 // execute processes the file, and then whatever 'groups seek --save' has added to it in the meantime.
@@ -147,7 +160,7 @@ func planAndLaunch(c *subcommand.Invocation, r *request, file rangefile.File) er
 	p.print(c.Stdout)
 
 	if len(p.parts) == 0 || len(p.objections) > 0 {
-		return errors.Join(p.objections...)
+		return errors.Join(append(p.objections, p.missing.err())...)
 	}
 	return launch(ctx, c, p)
 }

@@ -2,5 +2,7 @@
 //
 // It subtracts the finished ranges from the file (ledger.go), splits the rest into parts, and prints the plan
 // (plan.go). Each attempt at a part is a 'worker run' process (process.go). One loop starts them, repeats the parts that
-// fail, and records the others (launcher.go). Package part decides whether a part is done.
+// fail, and records the others (launcher.go). Offsets that cannot be processed are left out, and fail the
+// run at its end (missing.go). Until the first copy has joined its worker, the real group is watched (production.go).
+// Package part decides whether a part is done.
 package backfill

@@ -32,17 +32,20 @@ type queuedPart struct {
 	notBefore time.Time
 }
 
-// launcher runs the parts of a plan. Only output and exits are used by other goroutines.
+// launcher runs the parts of a plan, and removes from them what is settled or missing. Only output and the channels are
+// used by other goroutines.
 type launcher struct {
 	*plan
-	invocation *subcommand.Invocation
-	dir        string // temporary
-	output     output
-	exits      chan *process
+	invocation   *subcommand.Invocation
+	dir          string // temporary
+	output       output
+	exits        chan *process
+	strays       chan error // a copy has joined production
+	stopWatching func()     // ends the search for that
 
 	queue    []queuedPart
-	running  map[int]*process // by worker number
-	failures map[int]int      // by part
+	running  map[int]*process        // by worker number
+	failures map[int][]*part.Failure // by part
 	warned   map[string]bool
 	// joinedAt is when the application first joined through a worker. Until then it may be joining production, so only
 	// one copy runs.
@@ -53,7 +56,7 @@ type launcher struct {
 	isHalted bool
 
 	doneParts   int
-	doneRecords int64
+	doneOffsets int64
 	pace        pace
 }
 
@@ -66,28 +69,51 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 	defer os.RemoveAll(dir)
 
 	l := &launcher{
-		plan: p, invocation: c, dir: dir, exits: make(chan *process),
-		running: map[int]*process{}, failures: map[int]int{}, warned: map[string]bool{},
+		plan: p, invocation: c, dir: dir, exits: make(chan *process), strays: make(chan error, 1),
+		running: map[int]*process{}, failures: map[int][]*part.Failure{}, warned: map[string]bool{},
 	}
-	if err := rangefile.Write(l.rangesPath(), rangefile.File{Group: p.group, Ranges: p.remaining}); err != nil {
+	if err := rangefile.Write(l.rangesPath(), rangefile.File{Group: p.group, Ranges: p.file}); err != nil {
 		return err
 	}
 	for index := range p.parts {
 		l.queue = append(l.queue, queuedPart{index: index})
 	}
 
+	watchCtx, stopWatching := context.WithCancel(ctx)
+	defer stopWatching()
+	l.stopWatching = stopWatching
+	if err := watchProduction(watchCtx, p.config, p.group, l.strays); err != nil {
+		l.logf("Warning: only --join-timeout will stop a copy that joins production's group: %v.", err)
+	}
+
 	began := time.Now()
 	l.loop(ctx)
-	if l.doneParts < len(p.parts) {
-		return fmt.Errorf("%w\nNot done: %d of %s, with %s. The next run continues with those", l.problem,
-			len(p.parts)-l.doneParts, phrase.Quantity(len(p.parts), "part"), records(p.remaining.Count()-l.doneRecords))
+	if err := errors.Join(l.missing.err(), l.unfinished()); err != nil {
+		return err
 	}
-	fmt.Fprintf(c.Stdout, "Done: %s delivered and committed in %s.\n",
-		records(l.doneRecords), phrase.Duration(time.Since(began)))
+	fmt.Fprintf(c.Stdout, "Done: %s delivered and committed in %s. %s\n",
+		offsets(l.doneOffsets), phrase.Duration(time.Since(began)), p.describeLimit())
 	return nil
 }
 
-// rangesPath returns the file that the workers split. Unlike the user's, it does not change.
+// unfinished returns an error if some part has offsets left.
+func (l *launcher) unfinished() error {
+	count := 0
+	var left int64
+	for _, ranges := range l.parts {
+		if len(ranges) > 0 {
+			count++
+			left += ranges.Count()
+		}
+	}
+	if count == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w\nNot done: %d of %s, with %s. The next run continues with those",
+		l.problem, count, phrase.Quantity(len(l.parts), "part"), offsets(left))
+}
+
+// rangesPath returns the workers' copy of the range file. Unlike the user's, it does not change.
 func (l *launcher) rangesPath() string { return filepath.Join(l.dir, "ranges.json") }
 
 func (l *launcher) logf(format string, args ...any) {
@@ -111,8 +137,12 @@ func (l *launcher) loop(ctx context.Context) {
 			}
 		case now := <-progress:
 			l.logf("%s", l.describeProgress(now))
+		case err := <-l.strays:
+			l.problem = err
+			l.stopWorkers()
 		case <-ctx.Done():
-			l.interrupt()
+			l.halt(errors.New("interrupted"))
+			l.stopWorkers()
 		}
 	}
 }
@@ -154,8 +184,14 @@ func (l *launcher) refresh(p *process) {
 
 	if status.Joined && !p.status.Joined {
 		l.joinedAt = cmp.Or(l.joinedAt, time.Now())
+		l.stopWatching()
 		l.logf("Part %d is running in worker %d (pid %d, http://%s/metrics).",
 			p.index, p.number, p.cmd.Process.Pid, status.HTTP)
+		if topics := status.Unread.Topics(); len(topics) > 0 {
+			l.giveUp(l.remaining.OfTopics(topics...), fmt.Sprintf("the application did not subscribe to %s within "+
+				"--join-timeout (%v); remove the topics that it does not read from the range file",
+				phrase.ShortList(topics, " and "), l.options.JoinTimeout))
+		}
 	}
 	for _, warning := range status.Warnings {
 		if !l.warned[warning] {
@@ -180,41 +216,91 @@ func (l *launcher) finish(p *process) {
 		l.halt(fmt.Errorf("writing the application's output: %w", err))
 		return
 	}
-	if failure := p.failure(); failure != nil {
-		l.retryOrGiveUp(p.index, failure)
-		return
+
+	failure := p.failure()
+	finished := p.status.Settled
+	if failure == nil {
+		finished = p.ranges.Subtract(p.status.Unread)
 	}
-	if err := l.ledger.add(l.parts[p.index]); err != nil {
+	if err := l.record(p.index, finished); err != nil {
 		l.halt(fmt.Errorf("recording part %d: %w", p.index, err))
 		return
 	}
-	l.doneParts++
-	l.doneRecords += l.parts[p.index].Count()
-	l.logf("Part %d is done.", p.index)
+
+	switch {
+	case len(l.parts[p.index]) > 0:
+		l.retryOrGiveUp(p, failure)
+	case len(finished) > 0:
+		l.doneParts++
+		l.logf("Part %d is done.", p.index)
+	}
 }
 
-func (l *launcher) retryOrGiveUp(index int, failure *part.Failure) {
-	l.failures[index]++
-	count := l.failures[index]
-	if !failure.IsPermanent() && count <= l.retries && !l.isHalted {
-		l.logf("Part %d failed, and starts again (retry %d of %d): %v.", index, count, l.retries, failure)
-		l.queue = slices.Insert(l.queue, 0, queuedPart{index, time.Now().Add(time.Duration(count) * retryDelay)})
+// record durably takes finished offsets out of a part.
+func (l *launcher) record(index int, finished rangefile.Ranges) error {
+	if len(finished) == 0 {
+		return nil
+	}
+	if err := l.ledger.add(finished); err != nil {
+		return err
+	}
+	l.parts[index] = l.parts[index].Subtract(finished)
+	l.doneOffsets += finished.Count()
+	return nil
+}
+
+// giveUp takes offsets that cannot be processed out of all parts.
+func (l *launcher) giveUp(ranges rangefile.Ranges, reason string) {
+	l.logf("Continuing without %s: %s.", offsets(ranges.Count()), reason)
+	l.missing.add(ranges, reason)
+	for i := range l.parts {
+		l.parts[i] = l.parts[i].Subtract(ranges)
+	}
+	l.queue = slices.DeleteFunc(l.queue, func(queued queuedPart) bool { return len(l.parts[queued.index]) == 0 })
+}
+
+// retryOrGiveUp decides what becomes of a part whose attempt has failed.
+func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
+	repeated := offsets(max(0, p.status.Delivered-p.status.Settled.Count()))
+	if len(failure.Missing) > 0 {
+		l.giveUp(failure.Missing, failure.Message)
+		if len(l.parts[p.index]) > 0 {
+			l.logf("Part %d starts again with the rest, and will repeat up to %s.", p.index, repeated)
+			l.queue = slices.Insert(l.queue, 0, queuedPart{index: p.index})
+		}
+		return
+	}
+
+	l.failures[p.index] = append(l.failures[p.index], failure)
+	count := len(l.failures[p.index])
+	isStuck := count > 1 && failure.Position != "" && failure.Position == l.failures[p.index][count-2].Position
+	hasJoined := !l.joinedAt.IsZero()
+	isSlowStart := failure.Cause == part.NotJoined && hasJoined
+	mayPass := (!failure.IsPermanent() || isSlowStart) && !isStuck
+	if mayPass && count <= l.retries && !l.isHalted {
+		l.logf("Part %d failed, and starts again (retry %d of %d), which will repeat %s: %v.",
+			p.index, count, l.retries, repeated, failure)
+		l.queue = slices.Insert(l.queue, 0, queuedPart{p.index, time.Now().Add(time.Duration(count) * retryDelay)})
 		return
 	}
 
 	// A record that crashes the application holds up only its own part.
-	l.problem = cmp.Or(l.problem, fmt.Errorf("part %d failed: %w", index, failure))
-	if failure.IsPermanent() || l.joinedAt.IsZero() {
+	how := "failed"
+	if isStuck {
+		how = "failed twice at the same offsets"
+	}
+	l.problem = cmp.Or(l.problem, fmt.Errorf("part %d %s: %w", p.index, how, failure))
+	if !hasJoined || failure.Cause == part.Unsupported || failure.Cause == part.Skipped {
 		l.isHalted = true
 	}
-	if !l.joinedAt.IsZero() {
-		l.logf("Part %d is not done: %v.", index, failure)
+	if hasJoined {
+		l.logf("Part %d is not done, and the next run will repeat %s: %v.", p.index, repeated, failure)
 	}
 }
 
-// interrupt stops the workers and waits for them. A second signal kills them.
-func (l *launcher) interrupt() {
-	l.halt(errors.New("interrupted"))
+// stopWorkers stops the workers and waits for them. A signal kills them.
+func (l *launcher) stopWorkers() {
+	l.isHalted = true
 	l.logf("Stopping the workers. Press Ctrl-C again to kill them.")
 	for _, p := range l.running {
 		_ = p.lifeline.Close()

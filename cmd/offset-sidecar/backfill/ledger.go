@@ -3,18 +3,13 @@ package backfill
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
-
-// ledgerNote starts the note of a ledger. Taking any other range file for one would skip its records.
-const ledgerNote = "Finished by 'offset-sidecar backfill'. Delete this file to process these ranges again. Source: "
 
 // ledger is the list of finished ranges, in the format of a range file.
 type ledger struct {
@@ -25,22 +20,9 @@ type ledger struct {
 }
 
 // readLedger returns what has been finished of a range file. The ledger need not exist.
-//
-// A range file keeps its note when it is widened or edited. With another note it is a new request, for example after a
-// second fix to the application, so nothing of it is finished.
 func readLedger(path string, source rangefile.File) (*ledger, error) {
-	l := &ledger{path: path, group: source.Group, note: ledgerNote + source.Note}
-	file, err := rangefile.Read(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return nil, fmt.Errorf("cannot read the finished ranges; delete their file to start from the beginning: %w", err)
-	case !strings.HasPrefix(file.Note, ledgerNote):
-		return nil, fmt.Errorf("%s is not a list of finished ranges; choose another path with --done-file", path)
-	case file.Group == l.group && file.Note == l.note:
-		l.done = file.Ranges
-	}
-	return l, nil
+	done, err := rangefile.ReadDone(path, source)
+	return &ledger{path: path, group: source.Group, note: rangefile.DoneNote + source.Note, done: done}, err
 }
 
 // add durably records finished ranges. It forgets those of earlier topics with the same names.

@@ -5,14 +5,15 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// maxLineBytes is the length at which a line is passed on without its end.
+// maxLineBytes is the length at which a line is broken.
 const maxLineBytes = 4 << 20
 
 // output merges what the workers and the launcher print, without mixing their lines. Applications write to files and
@@ -36,17 +37,23 @@ func (o *output) loss() error {
 }
 
 // share returns a worker's writer for a destination, and the function to call after its last write.
-func (o *output) share(to io.Writer) (_ io.Writer, flush func()) {
-	if subcommand.IsTerminal(to) {
-		return to, func() {}
-	}
-	w := &lineWriter{output: o, to: to}
+func (o *output) share(to io.Writer, number int) (_ io.Writer, flush func()) {
+	w := &lineWriter{output: o, to: to, prefix: fmt.Sprintf("[worker %d] ", number)}
 	return w, w.flush
+}
+
+// openLog opens a worker's file in --output-dir.
+func openLog(dir string, number int) (*os.File, error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	return os.OpenFile(filepath.Join(dir, fmt.Sprintf("worker-%d.log", number)), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 }
 
 type lineWriter struct {
 	output  *output
 	to      io.Writer
+	prefix  string
 	pending []byte
 }
 
@@ -54,16 +61,22 @@ func (w *lineWriter) Write(p []byte) (int, error) {
 	w.pending = append(w.pending, p...)
 	end := bytes.LastIndexByte(w.pending, '\n') + 1
 	if len(w.pending)-end >= maxLineBytes {
+		w.pending = append(w.pending, '\n')
 		end = len(w.pending)
 	}
 	if end == 0 {
 		return len(p), nil
 	}
 
+	var lines []byte
+	for line := range bytes.Lines(w.pending[:end]) {
+		lines = append(append(lines, w.prefix...), line...)
+	}
+	w.pending = slices.Delete(w.pending, 0, end)
+
 	w.output.mu.Lock()
 	defer w.output.mu.Unlock()
-	_, err := w.to.Write(w.pending[:end])
-	w.pending = slices.Delete(w.pending, 0, end)
+	_, err := w.to.Write(lines)
 	w.output.err = cmp.Or(w.output.err, err)
 	return len(p), err
 }

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
 	"strings"
 	"syscall"
 	"text/tabwriter"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
@@ -27,16 +27,18 @@ const maxListedParts = 32
 type plan struct {
 	*request
 	group      string
-	total      int64 // offsets in the file
+	file       rangefile.Ranges // with the topics' ids
 	ledger     *ledger
-	remaining  rangefile.Ranges
+	remaining  rangefile.Ranges // neither finished nor missing
+	missing    missing
 	parts      []rangefile.Ranges
 	retention  []string // a sentence for each topic
-	objections []error  // what only --force overrules
+	objections []error  // why it must not run
+	overruled  []error  // the objections that a flag has lifted
 }
 
 func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, err error) {
-	p = &plan{request: r, group: file.Group, total: file.Ranges.Count()}
+	p = &plan{request: r, group: file.Group}
 	if p.ledger, err = readLedger(r.donePath, file); err != nil {
 		return nil, exit.UsageError(err)
 	}
@@ -46,19 +48,26 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 		return nil, err
 	}
 	defer k.Close()
-	identified, err := preflight.Identify(ctx, k, file.Ranges)
-	if err != nil {
+	if p.file, err = preflight.Identify(ctx, k, file.Ranges); err != nil {
 		return nil, err
 	}
-	p.remaining = identified.Subtract(p.ledger.done)
-	p.parts = p.remaining.Split(r.parts)
-	if len(p.parts) == 0 {
+	p.remaining = p.file.Subtract(p.ledger.done)
+	if len(p.remaining) == 0 {
 		return p, nil
 	}
 
-	if err := preflight.CheckOffsets(ctx, k, p.remaining); err != nil {
+	err = preflight.CheckOffsets(ctx, k, p.remaining)
+	if failure, isFailure := errors.AsType[*part.Failure](err); isFailure && len(failure.Missing) > 0 {
+		p.missing.add(failure.Missing, failure.Message)
+		p.remaining = p.remaining.Subtract(failure.Missing)
+	} else if err != nil {
 		return nil, err
 	}
+	if len(p.remaining) == 0 {
+		return nil, p.missing.err()
+	}
+	p.parts = p.remaining.Slice(r.parts)
+
 	cleanups, err := preflight.ReadCleanups(ctx, k, p.remaining.Topics())
 	if err != nil {
 		return nil, err
@@ -68,11 +77,20 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 		p.retention = append(p.retention, describeRetention(time.Now(), topic, oldest, cleanups))
 	}
 
-	if !r.options.Force {
-		objections := []error{cleanups.RefuseCompacted(), refuseListener(r.config.Net, settings.DefaultOf("listen"))}
-		p.objections = slices.DeleteFunc(objections, func(err error) bool { return err == nil })
-	}
+	p.object(cleanups.RefuseCompacted(), r.options.AcceptsCompacted())
+	p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
 	return p, nil
+}
+
+// object adds an objection to the plan, unless it is nil.
+func (p *plan) object(objection error, isOverruled bool) {
+	switch {
+	case objection == nil:
+	case isOverruled:
+		p.overruled = append(p.overruled, objection)
+	default:
+		p.objections = append(p.objections, objection)
+	}
 }
 
 // refuseListener returns an error if an address is in use. The manual has applications hard-code the default one.
@@ -85,14 +103,14 @@ func refuseListener(host hostnet.Host, addr string) error {
 		time.Sleep(50 * time.Millisecond)
 	}
 	return fmt.Errorf("something listens on %s, and an application with that address would join production's group; "+
-		"add --force if it takes its brokers from KAFKA_BOOTSTRAP_SERVERS", addr)
+		"add --allow-listener (or --force) if it takes its brokers from KAFKA_BOOTSTRAP_SERVERS", addr)
 }
 
 func (p *plan) print(w io.Writer) {
 	left := p.remaining.Count()
-	if done := p.total - left; done > 0 {
+	if done := p.file.Intersect(p.ledger.done).Count(); done > 0 {
 		fmt.Fprintf(w, "Already done in an earlier run: %s of %s. To process them again, delete %s.\n",
-			phrase.Thousands(done), records(p.total), p.donePath)
+			phrase.Thousands(done), offsets(p.file.Count()), p.donePath)
 	}
 	if left == 0 {
 		fmt.Fprintf(w, "%s has no records left to process.\n", p.path)
@@ -101,33 +119,42 @@ func (p *plan) print(w io.Writer) {
 
 	workers := min(p.workers, len(p.parts))
 	fmt.Fprintf(w, "Backfill of group %s: %s in %s, with %s.\n\n",
-		phrase.Group(p.group), records(left), phrase.Quantity(len(p.parts), "part"), phrase.Quantity(workers, "worker"))
+		phrase.Group(p.group), offsets(left), phrase.Quantity(len(p.parts), "part"), phrase.Quantity(workers, "worker"))
 	p.printParts(w)
 
 	fmt.Fprintf(w, "\n%s\n", strings.Join(p.retention, "\n"))
 	if rate := float64(p.options.Rate) * float64(workers); rate > 0 {
 		fmt.Fprintf(w, "Rate: %s a second for each worker, %.0f in all, so this takes at least %s.\n",
-			records(int64(p.options.Rate)), rate, phrase.Duration(timeFor(left, rate)))
+			phrase.Quantity(p.options.Rate, "record"), rate, phrase.Duration(timeFor(left, rate)))
 	}
-	fmt.Fprintf(w, cautions, strings.Join(settings.BootstrapEnvVars, ", "))
+	if gone := p.missing.ranges; len(gone) > 0 {
+		fmt.Fprintf(w, "Left out, because they have expired: %v.\n", gone)
+	}
+	for _, objection := range p.overruled {
+		fmt.Fprintf(w, "Overruled: %v.\n", objection)
+	}
+	fmt.Fprintf(w, cautions, strings.Join(settings.BootstrapEnvVars, ", "), p.describeLimit())
+}
+
+// describeLimit returns what a backfill that is done does not promise.
+func (p *plan) describeLimit() string {
+	return fmt.Sprintf("Done does not cover work that the application still holds after its last commit and "+
+		"--final-wait (%v).", p.options.FinalWait)
 }
 
 const cautions = `Order is given up: an old record can be processed after a newer one with the same key, and some are repeated.
 The whole application runs in each worker, with its timers, servers and producers.
-It must take its brokers from one of %s.
+Its TLS and SASL must be off, and it must take its brokers from one of %s.
 Otherwise it joins production's group, where a fixed group.instance.id even ends the real member.
+%s
 
 `
 
 func (p *plan) printParts(w io.Writer) {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "PART\tRECORDS\tRANGES")
+	fmt.Fprintln(table, "PART\tOFFSETS\tRANGES")
 	for i, ranges := range p.parts[:min(len(p.parts), maxListedParts)] {
-		var names []string
-		for _, r := range ranges {
-			names = append(names, r.String())
-		}
-		fmt.Fprintf(table, "%d\t%d\t%s\n", i, ranges.Count(), phrase.ShortList(names, " and "))
+		fmt.Fprintf(table, "%d\t%d\t%v\n", i, ranges.Count(), ranges)
 	}
 	_ = table.Flush()
 
@@ -136,12 +163,12 @@ func (p *plan) printParts(w io.Writer) {
 	}
 }
 
-// records formats a number of offsets. Compaction and transactions can make the true number of records lower.
-func records(n int64) string {
+// offsets formats a number of offsets. Compaction and transactions can make the true number of records lower.
+func offsets(n int64) string {
 	if n == 1 {
-		return "1 record"
+		return "1 offset"
 	}
-	return phrase.Thousands(n) + " records"
+	return phrase.Thousands(n) + " offsets"
 }
 
 // timeFor returns how long some records take at a rate per second.

@@ -6,22 +6,28 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"syscall"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
 )
 
 // workerVariable has a number that no two running copies of the application share, for their ports and files.
 const workerVariable = "OFFSET_SIDECAR_WORKER"
 
+// partFile, in a worker's directory, has what is left of its part.
+const partFile = "part.json"
+
 // process is a worker that makes one attempt at a part.
 type process struct {
 	index    int // of the part
 	number   int // of the worker
+	ranges   rangefile.Ranges
 	dir      string
 	cmd      *exec.Cmd
 	lifeline io.Closer     // its stdin; the worker stops when that closes
@@ -40,18 +46,32 @@ func (l *launcher) startProcess(index, number int) (*process, error) {
 		return nil, err
 	}
 
+	ranges := l.parts[index]
+	if err := rangefile.Write(filepath.Join(dir, partFile), rangefile.File{Group: l.group, Ranges: ranges}); err != nil {
+		return nil, err
+	}
+
 	cmd := exec.Command(self, l.workerArgs(index, dir)...)
 	cmd.Env = append(l.invocation.Environ(), fmt.Sprintf("%s=%d", workerVariable, number))
-	stdout, flushStdout := l.output.share(l.invocation.Stdout)
-	stderr, flushStderr := l.output.share(l.invocation.Stderr)
+	stdout, flushStdout := l.output.share(l.invocation.Stdout, number)
+	stderr, flushStderr := l.output.share(l.invocation.Stderr, number)
 	cmd.Stdout = stdout
 	cmd.Stderr = stderr
+	if l.outputDir != "" {
+		log, err := openLog(l.outputDir, number)
+		if err != nil {
+			return nil, fmt.Errorf("--output-dir: %w", err)
+		}
+		defer log.Close()
+		cmd.Stdout = log
+		cmd.Stderr = log
+	}
 	// The children of a killed worker may keep the output open.
 	cmd.WaitDelay = 5 * time.Second
 	// Ctrl-C must reach only the launcher, or the workers would seem to fail.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 
-	p := &process{index: index, number: number, dir: dir, cmd: cmd}
+	p := &process{index: index, number: number, ranges: ranges, dir: dir, cmd: cmd}
 	if p.lifeline, err = cmd.StdinPipe(); err != nil {
 		return nil, err
 	}
@@ -70,8 +90,12 @@ func (l *launcher) startProcess(index, number int) (*process, error) {
 func (l *launcher) workerArgs(index int, dir string) []string {
 	args := []string{
 		"worker", "run", l.rangesPath(),
-		"--parts", strconv.Itoa(l.request.parts), "--index", strconv.Itoa(index), "--state-dir", dir,
+		"--ranges", filepath.Join(dir, partFile), "--index", strconv.Itoa(index), "--state-dir", dir,
 		"--listen", "127.0.0.1:0", "--http", "127.0.0.1:0",
+	}
+	if l.joinedAt.IsZero() {
+		// Once one copy has subscribed to a topic, another that has not is only slow.
+		args = append(args, "--skip-unread-topics")
 	}
 	if !l.config.IsSet("log-level") {
 		args = append(args, "--log-level=warn")
@@ -86,7 +110,7 @@ func (l *launcher) workerArgs(index int, dir string) []string {
 
 // failure returns why a worker that has exited has not done its part, or nil.
 func (p *process) failure() *part.Failure {
-	if p.status.Phase == part.Done && p.cmd.ProcessState.Success() {
+	if p.status.Phase == part.Done {
 		return nil
 	}
 	return cmp.Or(p.status.Failure, part.Failuref(part.Interrupted, "the worker ended (%v)", p.cmd.ProcessState))

@@ -41,15 +41,18 @@ func (l *launcher) describeProgress(now time.Time) string {
 		l.pace.add(sample{at: l.joinedAt})
 	}
 
-	total := l.remaining.Count()
-	committed := l.doneRecords
+	total := l.remaining.Subtract(l.missing.ranges).Count()
+	committed := l.doneOffsets
+	delivered := l.doneOffsets
 	for _, p := range l.running {
 		committed += p.status.Committed
+		delivered += p.status.Delivered
 	}
 	rate := l.pace.add(sample{now, committed})
 
-	text := fmt.Sprintf("%s of %s committed (%d%%), %d of %s done", phrase.Thousands(committed), records(total),
-		100*committed/total, l.doneParts, phrase.Quantity(len(l.parts), "part"))
+	text := fmt.Sprintf("%s of %s committed (%d%%), %s delivered, %d of %s done",
+		phrase.Thousands(committed), offsets(total), 100*committed/max(1, total), phrase.Thousands(delivered),
+		l.doneParts, phrase.Quantity(len(l.parts), "part"))
 	switch {
 	case committed == total:
 		return fmt.Sprintf("%s; only the final wait (%v) is remaining.", text, l.options.FinalWait)

@@ -20,4 +20,9 @@ func TestPlanThatWouldBeRefusedDoesNotSuggestExecute(t *testing.T) {
 	if strings.Contains(out, "add --execute") {
 		t.Errorf("the plan suggests what it has ruled out:\n%s", out)
 	}
+
+	expectRun(t, []string{path, "--upstream", addr, "--allow-listener"}, 0, "would be refused: topic orders is compacted")
+	for _, flag := range []string{"--allow-compacted", "--force"} {
+		expectRun(t, []string{path, "--upstream", addr, flag}, 0, "Overruled: topic orders is compacted")
+	}
 }

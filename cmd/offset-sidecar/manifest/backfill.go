@@ -124,7 +124,7 @@ func (j *backfillJob) readRanges(c *subcommand.Invocation) error {
 	}
 
 	j.Parts = cmp.Or(c.Int("parts"), c.Int("workers"), defaultParts)
-	j.Completions = len(j.Ranges.Ranges.Split(j.Parts))
+	j.Completions = len(j.Ranges.Ranges.Slice(j.Parts))
 	j.Workers = min(cmp.Or(c.Int("workers"), j.Parts), j.Completions)
 	j.CheckArgs = options.Args()
 	return nil
@@ -258,6 +258,6 @@ func (j *backfillJob) chooseName() string {
 
 // Summary returns the size of the backfill.
 func (j *backfillJob) Summary() string {
-	return fmt.Sprintf("%s of group %s in %s, %d at a time", phrase.Quantity(int(j.Ranges.Ranges.Count()), "record"),
+	return fmt.Sprintf("%s of group %s in %s, %d at a time", phrase.Quantity(int(j.Ranges.Ranges.Count()), "offset"),
 		phrase.Group(j.Ranges.Group), phrase.Quantity(j.Completions, "part"), j.Workers)
 }

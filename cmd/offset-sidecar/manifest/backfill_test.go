@@ -64,9 +64,10 @@ func TestBackfillJobSharesNothingWithProduction(t *testing.T) {
 	input = strings.ReplaceAll(input, "\t", "    ") + document("Service", "web", "spec: {selector: {app: web}}")
 
 	o := backfill(t, input, kafkaFlag, "--parts=4", "--workers=2", "--rate=50", "--join=peers").
-		succeeds("100 records of group billing in 5 parts, 2 at a time", "Order is given up", "ignores --join").
-		jobHas("immutable: true", `"stop": 101`, "completions: 5", "parallelism: 2").
-		jobHas("- check", "--parts=4", "--rate=50", "- run", "name: migrate", "name: web", "restartPolicy: Always").
+		succeeds("100 offsets of group billing in 4 parts, 2 at a time", "Order is given up", "ignores --join").
+		jobHas("immutable: true", `"stop": 101`, "completions: 4", "parallelism: 2").
+		jobHas("- check", "--parts=4", "--slice-partitions", "--rate=50").
+		jobHas("- run", "name: migrate", "name: web", "restartPolicy: Always").
 		jobLacks("app: web", "kind: Service", "Deployment", "hostPort", "livenessProbe", "subdomain", "AntiAffinity", "peers")
 
 	want := "[map[name:KAFKA_BROKERS value:127.0.0.1:19092] map[name:GROUP value:web]]"

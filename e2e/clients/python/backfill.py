@@ -1,14 +1,16 @@
 """A librdkafka application with default settings, for backfills: backfill.py HABIT TOPIC GROUP.
 
 It takes its brokers from the environment. It waits 3 ms for each record, and then prints "read MICROS P OFFSET". A
-record with the value crash or hang makes it do that. HABIT is "plain", or one of the names below.
+record with the value crash, hang or slow makes it do or be that. HABIT is "plain", or one of the names below.
 """
 
+import contextlib
 import os
+import signal
 import sys
 import time
 
-from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaException, Producer, TopicPartition
 
 habit, topic, group = sys.argv[1:]
 brokers = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
@@ -21,15 +23,32 @@ def on_assign(consumer, partitions):
         consumer.assign(partitions)
 
 
+def on_revoke(consumer, _):
+    if habit == "commits-on-revocation" and count > 0:
+        consumer.commit(asynchronous=False)
+
+
 def process(record):
     if record.value() == b"crash":
         os._exit(1)
-    time.sleep(3600 if record.value() == b"hang" else 0.003)
+    time.sleep({b"hang": 3600, b"slow": 15}.get(record.value(), 0.003))
     print(f"read {time.time_ns() // 1000} {record.partition()} {record.offset()}", flush=True)
 
 
 if habit == "transactions":
     Producer({**brokers, "transactional.id": group}).init_transactions()
+
+if habit == "fails-at-sigterm":
+    signal.signal(signal.SIGTERM, lambda *_: os._exit(1))
+if habit == "ignores-sigterm":
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+if habit == "tls":
+    brokers["security.protocol"] = "SSL"
+
+if habit == "looks-up":
+    table = Consumer({**brokers, "group.id": group + "-table", "auto.offset.reset": "earliest"})
+    table.subscribe([os.environ["TABLE_TOPIC"]])
+    print("table has", len(table.consume(100, 60)), flush=True)
 
 other = None
 if habit == "two-groups":
@@ -37,12 +56,31 @@ if habit == "two-groups":
     other.subscribe([topic], on_assign=lambda _, partitions: print("other group has", len(partitions), flush=True))
 
 consumer = Consumer({**brokers, "group.id": group, "enable.auto.commit": not habit.startswith("commits-")})
-consumer.subscribe([topic], on_assign=on_assign)
+if habit == "assigns":
+    consumer.assign([TopicPartition(topic, 1, OFFSET_BEGINNING)])
+else:
+    consumer.subscribe([topic], on_assign=on_assign, on_revoke=on_revoke)
+
 count = 0
 while True:
     if other is not None:
         other.poll(0)
-    for record in consumer.consume(1, 0.2):
+    if habit == "renews-idle-consumer" and count % 500 == 499:
+        idle = Consumer({**brokers, "group.id": group})
+        idle.subscribe([os.environ["RETRY_TOPIC"]])
+        until = time.monotonic() + 8
+        while time.monotonic() < until:
+            idle.poll(0.1)
+            for record in consumer.consume(1, 0.1):
+                process(record)
+        idle.close()
+        habit = "plain"
+
+    records = consumer.consume(100 if habit == "commits-first" else 1, 0.2)
+    if habit == "commits-first" and records:
+        with contextlib.suppress(KafkaException):
+            consumer.commit(asynchronous=False)
+    for record in records:
         if record.error():
             print("error", record.error(), flush=True)
             continue

@@ -1,7 +1,7 @@
 // Package preflight compares ranges with the upstream cluster. It only reads, and touches no group.
 //
 // An error that is a [*part.Failure] means that the ranges cannot be processed. After any other, the cluster may just
-// be unavailable.
+// be unavailable. An [Absent] is in between.
 package preflight
 
 import (
@@ -19,6 +19,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
+
+// Absent is the error for a topic or partition that a broker does not know. One that is starting may be wrong about that.
+type Absent struct {
+	Failure *part.Failure // what it means if it lasts
+}
+
+func (a Absent) Error() string { return a.Failure.Message }
 
 // Connect connects to --upstream with the sidecar's login.
 func Connect(ctx context.Context, config *settings.Config) (*remote.Kafka, error) {
@@ -38,26 +45,33 @@ func Identify(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) (ra
 	for i, r := range ranges {
 		topic := topics[r.Topic]
 		id := rangefile.TopicID(topic.ID)
+		isOtherID := !r.TopicID.IsZero() && r.TopicID != id
 		switch {
 		case errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
-			return nil, badRangef("topic %s does not exist at %s: it was deleted, or the range file is for another cluster",
-				r.Topic, k.Label)
+			return nil, Absent{missingf(ranges.OfTopics(r.Topic),
+				"topic %s does not exist at %s: it was deleted, or the range file is for another cluster", r.Topic, k.Label)}
 		case errors.Is(topic.Err, kerr.TopicAuthorizationFailed):
 			return nil, badRangef("access to topic %s is denied: set --upstream-config to a login that may read it", r.Topic)
 		case topic.Err != nil:
 			return nil, k.WrapErr("describing topic "+r.Topic, topic.Err)
-		case !r.TopicID.IsZero() && r.TopicID != id:
-			return nil, badRangef("topic %s has the id %v instead of %v: it was recreated, or the range file is for "+
-				"another cluster, so its offsets name other records", r.Topic, id, r.TopicID)
+		case isOtherID:
+			failure := missingf(ranges.OfTopics(r.Topic), "topic %s has the id %v instead of %v: it was recreated, "+
+				"or the range file is for another cluster, so its offsets name other records", r.Topic, id, r.TopicID)
+			if id.IsZero() {
+				return nil, Absent{failure}
+			}
+			return nil, failure
 		case int(r.Partition) >= len(topic.Partitions):
-			return nil, badRangef("topic %s has no partition %d; correct the range file", r.Topic, r.Partition)
+			return nil, Absent{missingf(rangefile.Ranges{r},
+				"topic %s has no partition %d; correct the range file", r.Topic, r.Partition)}
 		}
 		identified[i].TopicID = id
 	}
 	return identified, nil
 }
 
-// CheckOffsets checks that the logs contain the ranges. Its error lists every range for which they do not.
+// CheckOffsets checks that the logs contain the ranges. Its error lists every range for which they do not. If
+// expiry is the only problem, the failure has the expired offsets as missing.
 func CheckOffsets(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) error {
 	startOf, err := k.ListOffsets(ctx, remote.LogStart, ranges.Topics()...)
 	if err != nil {
@@ -69,6 +83,8 @@ func CheckOffsets(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges)
 	}
 
 	var problems []string
+	var expired rangefile.Ranges
+	isPastEnd := false
 	for _, r := range ranges {
 		start, startErr := startOf(r.Topic, r.Partition)
 		end, endErr := endOf(r.Topic, r.Partition)
@@ -78,11 +94,20 @@ func CheckOffsets(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges)
 		if problem := compareWithLog(r, start, end); problem != "" {
 			problems = append(problems, problem)
 		}
+		isPastEnd = isPastEnd || end < r.Stop
+		if start > r.Start {
+			r.Stop = min(r.Stop, start)
+			expired = append(expired, r)
+		}
 	}
-	if len(problems) > 0 {
+
+	switch {
+	case len(problems) == 0:
+		return nil
+	case isPastEnd:
 		return badRangef("%s", strings.Join(problems, "\n"))
 	}
-	return nil
+	return missingf(expired, "%s", strings.Join(problems, "\n"))
 }
 
 func compareWithLog(r rangefile.Range, start, end int64) (problem string) {
@@ -101,4 +126,10 @@ func compareWithLog(r rangefile.Range, start, end int64) (problem string) {
 
 func badRangef(format string, args ...any) error {
 	return part.Failuref(part.BadRange, format, args...)
+}
+
+func missingf(missing rangefile.Ranges, format string, args ...any) *part.Failure {
+	failure := part.Failuref(part.BadRange, format, args...)
+	failure.Missing = missing
+	return failure
 }

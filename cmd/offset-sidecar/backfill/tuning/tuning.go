@@ -14,7 +14,8 @@ import (
 // Options are the values of Flags.
 type Options struct {
 	part.Options
-	Force bool
+	Force          bool // lifts every guard
+	AllowCompacted bool
 }
 
 var defaults = part.Options{FinalWait: 30 * time.Second, JoinTimeout: 90 * time.Second, StallTimeout: 10 * time.Minute}
@@ -46,6 +47,15 @@ var Flags = []cli.Flag{
 		Usage: "the application commits the offset of the last record that it has processed, instead of the next one",
 	},
 	&cli.BoolFlag{
+		Name:  "accept-any-exit",
+		Usage: "count a part as done however the application ends after SIGTERM; a Job never checks that",
+	},
+	&cli.StringSliceFlag{
+		Name:  "read-group",
+		Usage: "let the application's other `GROUP` read topics outside the range file; its offsets stay in the worker",
+	},
+	&cli.BoolFlag{Name: "allow-compacted", Usage: "run a backfill even if a topic is compacted"},
+	&cli.BoolFlag{
 		Name:  "force",
 		Usage: "run a backfill even if a topic is compacted, or if another sidecar may be listening on this machine",
 	},
@@ -73,10 +83,16 @@ func Parse(c *subcommand.Invocation) (Options, error) {
 			StallTimeout:     c.Duration("stall-timeout"),
 			ReadPastStop:     c.Bool("read-past-stop"),
 			AcceptLastOffset: c.Bool("accept-last-offset"),
+			AcceptAnyExit:    c.Bool("accept-any-exit"),
+			ReadGroups:       c.StringSlice("read-group"),
 		},
-		Force: c.Bool("force"),
+		Force:          c.Bool("force"),
+		AllowCompacted: c.Bool("allow-compacted"),
 	}, nil
 }
+
+// AcceptsCompacted reports whether the guard against compacted topics is lifted.
+func (o Options) AcceptsCompacted() bool { return o.AllowCompacted || o.Force }
 
 // Args returns the flags for the options that differ from their defaults.
 func (o Options) Args() (args []string) {
@@ -91,6 +107,11 @@ func (o Options) Args() (args []string) {
 	add("stall-timeout", o.StallTimeout, defaults.StallTimeout)
 	add("read-past-stop", o.ReadPastStop, false)
 	add("accept-last-offset", o.AcceptLastOffset, false)
+	add("accept-any-exit", o.AcceptAnyExit, false)
+	for _, id := range o.ReadGroups {
+		add("read-group", id, "")
+	}
+	add("allow-compacted", o.AllowCompacted, false)
 	add("force", o.Force, false)
 	return args
 }

@@ -1,14 +1,15 @@
 package worker
 
 import (
+	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
 	"syscall"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 )
@@ -18,6 +19,7 @@ import (
 type application struct {
 	*exec.Cmd
 	exited chan struct{}
+	worst  part.Exit // of the processes that have been reaped
 }
 
 func startApplication(c *subcommand.Invocation, command []string, sidecar Sidecar) (*application, error) {
@@ -53,40 +55,81 @@ func (app *application) done() <-chan struct{} {
 	return app.exited
 }
 
-// stop sends SIGTERM, and kills the processes that have not exited in time.
-func (app *application) stop(logger *slog.Logger, within time.Duration) {
+// stop sends SIGTERM, kills the processes that have not exited in time, and returns how the application has ended. It calls
+// whileWaiting regularly.
+func (app *application) stop(within time.Duration, whileWaiting func()) part.Exit {
 	deadline := time.Now().Add(within)
+	wasRunning := !app.hasExited()
 	_ = app.signal(syscall.SIGTERM)
 
 	for app.isRunning() {
 		if time.Now().After(deadline) {
-			logger.Warn("command did not exit within --max-drain and was killed", "max_drain", within)
 			_ = app.signal(syscall.SIGKILL)
-			return
+			app.note(part.Errored, fmt.Sprintf("killed after --max-drain, %v", within))
+			break
 		}
+		whileWaiting()
 		time.Sleep(observeInterval)
 	}
 
-	// Shells and Java report the signal in their exit code.
-	const terminated = 128 + int(syscall.SIGTERM)
-	if code := app.ProcessState.ExitCode(); code > 0 && code != terminated {
-		logger.Warn("command exited with an error", "code", code)
+	if app.hasExited() && app.ProcessState != nil {
+		app.noteStatus(app.ProcessState.Sys().(syscall.WaitStatus))
 	}
+	app.worst.WasStopped = wasRunning
+	return app.worst
 }
 
 func (app *application) signal(sig syscall.Signal) error { return syscall.Kill(-app.Process.Pid, sig) }
 
-// isRunning reports whether the process group has a process left. It reaps the orphans, which would count.
-func (app *application) isRunning() bool {
+func (app *application) hasExited() bool {
 	select {
 	case <-app.exited:
+		return true
 	default:
+		return false
+	}
+}
+
+// isRunning reports whether the process group has a process left. It reaps the orphans, which would count. Behind a shell
+// that SIGTERM has ended, one of them is the real application.
+func (app *application) isRunning() bool {
+	if !app.hasExited() {
 		return true
 	}
 	for {
-		if pid, _ := syscall.Wait4(-app.Process.Pid, nil, syscall.WNOHANG, nil); pid <= 0 {
+		var status syscall.WaitStatus
+		if pid, _ := syscall.Wait4(-app.Process.Pid, &status, syscall.WNOHANG, nil); pid <= 0 {
 			return app.signal(0) == nil
 		}
+		app.noteStatus(status)
+	}
+}
+
+// noteStatus records how one of the application's processes has ended.
+func (app *application) noteStatus(status syscall.WaitStatus) {
+	text := fmt.Sprint("exit status ", status.ExitStatus())
+	// Shells and Java report a signal in their exit status.
+	signal := syscall.Signal(status.ExitStatus() - 128)
+	if status.Signaled() {
+		signal = status.Signal()
+		text = "signal: " + signal.String()
+	}
+
+	switch {
+	case status.ExitStatus() == 0:
+		app.note(part.Succeeded, text)
+	case signal == syscall.SIGTERM:
+		app.note(part.Terminated, text)
+	case signal == syscall.SIGKILL && app.worst.Outcome != part.Errored:
+		app.note(part.Killed, text)
+	default:
+		app.note(part.Errored, text)
+	}
+}
+
+func (app *application) note(outcome part.Outcome, status string) {
+	if app.worst.Status == "" || outcome > app.worst.Outcome {
+		app.worst = part.Exit{Outcome: outcome, Status: status}
 	}
 }
 

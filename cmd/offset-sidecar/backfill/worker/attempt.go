@@ -23,11 +23,16 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const (
 	observeInterval    = 100 * time.Millisecond
 	topicCheckInterval = 2 * time.Second
+	// clarifyTimeout limits the search for the reason of a failure.
+	clarifyTimeout = 10 * time.Second
+	// maxBatchBytes limits a batch that a worker decodes, after decompression. It holds several copies of that.
+	maxBatchBytes = 16 << 20
 )
 
 var (
@@ -78,7 +83,11 @@ func run(c *subcommand.Invocation, open Opener) error {
 	}
 
 	// Even a part that has already failed gets its sidecar. Otherwise its pod would never start, and so never end.
-	a.startMachine(ctx, c.Stderr)
+	decoder, err := newDecoder()
+	if err != nil {
+		return err
+	}
+	a.startMachine(ctx, decoder, c.Stderr)
 	if err := a.openSidecar(ctx, open, c.Stderr); err != nil {
 		return err
 	}
@@ -93,8 +102,18 @@ func run(c *subcommand.Invocation, open Opener) error {
 	return nil
 }
 
+// newDecoder returns a decoder with the limit maxBatchBytes. kgo offers such a decompressor only as part of a client.
+func newDecoder() (*batch.Decoder, error) {
+	client, err := kgo.NewClient(kgo.MaxDecompressBatchBytes(maxBatchBytes), kgo.DisableClientMetrics())
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	return batch.NewDecoder(client), nil
+}
+
 // startMachine checks the part and creates its rules. It keeps checking the topics until ctx is done.
-func (a *attempt) startMachine(ctx context.Context, log io.Writer) {
+func (a *attempt) startMachine(ctx context.Context, decoder *batch.Decoder, log io.Writer) {
 	var k *remote.Kafka
 	var failure *part.Failure
 	if previous, err := ReadStatus(a.dir); errors.Is(err, fs.ErrNotExist) {
@@ -102,13 +121,12 @@ func (a *attempt) startMachine(ctx context.Context, log io.Writer) {
 	} else {
 		failure = cmp.Or(previous.Failure, restarted)
 	}
+
+	a.filter = filter.New(part.New(a.Task, a.options.Options, decoder))
 	if failure != nil {
-		a.filter = filter.New(part.New(a.group, a.ranges, a.options.Options, nil))
 		a.filter.Fail(failure)
 		return
 	}
-
-	a.filter = filter.New(part.New(a.group, a.ranges, a.options.Options, batch.NewDecoder(k.Raw)))
 	go a.watchTopics(ctx, k)
 }
 
@@ -122,7 +140,7 @@ func (a *attempt) watchTopics(ctx context.Context, k *remote.Kafka) {
 		case <-time.After(topicCheckInterval):
 		}
 		began := time.Now()
-		_, err := preflight.Identify(ctx, k, a.ranges)
+		_, err := preflight.Identify(ctx, k, a.Ranges)
 		a.filter.With(func(m *part.Machine) { m.TopicsChecked(began, err) })
 	}
 }
@@ -161,14 +179,14 @@ func (a *attempt) prepareGroup(ctx context.Context) error {
 
 	starts := map[group.Partition]int64{}
 	pauses := group.Pauses{filter.PauseAll}
-	for _, r := range a.ranges {
+	for _, r := range a.Ranges {
 		starts[group.Partition{Topic: r.Topic, Index: r.Partition}] = r.Start
 		pauses = append(pauses, group.Pause{Topic: r.Topic, Partition: r.Partition, Resumed: true})
 	}
-	if err := groups.AddPauses(a.group, pauses); err != nil {
+	if err := groups.AddPauses(a.Group, pauses); err != nil {
 		return err
 	}
-	return groups.StartAt(a.group, starts)
+	return groups.StartAt(a.Group, starts)
 }
 
 // runWithChild runs the application until the part has a result. The launcher prints the reason for a failure.
@@ -182,12 +200,49 @@ func (a *attempt) runWithChild(ctx context.Context, c *subcommand.Invocation) er
 	a.follow(ctx)
 
 	if a.application != nil {
-		a.application.stop(a.sidecar.Logger(), a.config.MaxDrain)
-		a.application = nil
-		a.report()
+		a.stopApplication()
+	}
+	a.clarifyFailure(ctx)
+	a.report()
+
+	if a.status.Failure == nil && len(a.status.Unread) > 0 {
+		return exit.WithCode(exit.Failed, nil)
 	}
 	code, _ := exit.Code(exitError(a.status.Failure))
 	return exit.WithCode(code, nil)
+}
+
+// stopApplication ends what is left of the application, and shows the rules how it has ended.
+func (a *attempt) stopApplication() {
+	end := a.application.stop(a.config.MaxDrain, a.reportIfDue)
+	a.application = nil
+	a.filter.With(func(m *part.Machine) { m.Exited(time.Now(), end) })
+}
+
+// clarifyFailure looks for lost records after a gap, which could otherwise pass for a seek of the application.
+func (a *attempt) clarifyFailure(ctx context.Context) {
+	failure := a.status.Failure
+	if failure == nil || (failure.Cause != part.Skipped && failure.Cause != part.Unavailable) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, clarifyTimeout)
+	defer cancel()
+	k, err := preflight.Connect(ctx, a.config)
+	if err != nil {
+		return
+	}
+	defer k.Close()
+
+	if _, err = preflight.Identify(ctx, k, a.Ranges); err == nil {
+		err = preflight.CheckOffsets(ctx, k, a.Ranges)
+	}
+	if absent, isAbsent := errors.AsType[preflight.Absent](err); isAbsent {
+		// The next attempt waits to see whether that lasts.
+		err = part.Failuref(part.Unavailable, "%v", absent)
+	}
+	if reason, isFailure := errors.AsType[*part.Failure](err); isFailure {
+		a.filter.With(func(m *part.Machine) { m.Clarify(reason) })
+	}
 }
 
 // follow runs the rules until the part has a result.
@@ -195,26 +250,26 @@ func (a *attempt) follow(ctx context.Context) {
 	_, tracer := a.sidecar.Telemetry()
 	span := tracer.StartRoot(tracing.SpanBackfill, time.Now(), true)
 	defer span.End()
-	span.Set(tracing.AttrGroup.String(a.group), tracing.AttrPart.Int(a.index), tracing.AttrOffsets.Int64(a.status.Total))
+	span.Set(tracing.AttrGroup.String(a.Group), tracing.AttrPart.Int(a.index), tracing.AttrOffsets.Int64(a.status.Total))
 
 	for !a.status.Phase.IsFinal() {
 		select {
 		case <-ctx.Done():
 			a.filter.Fail(stopped)
 		case <-a.application.done():
-			a.filter.With(func(m *part.Machine) { m.Exited(a.application.ProcessState.String()) })
+			a.observe()
+			a.stopApplication()
 		case <-time.After(observeInterval):
 			a.observe()
 		}
 
-		phase := a.filter.Progress().Phase
-		hasChanged := phase != a.status.Phase
-		if hasChanged && phase == part.Revoking {
-			a.filter.Pause(a.group)
+		if a.filter.Progress().Phase == part.Stopping {
+			a.stopApplication()
 		}
-		if hasChanged || time.Since(a.status.Written) >= statusInterval {
-			a.report()
+		if a.filter.Progress().Phase == part.Revoking && a.status.Phase != part.Revoking {
+			a.filter.Pause(a.Group)
 		}
+		a.reportIfDue()
 	}
 
 	if failure := a.status.Failure; failure != nil {
@@ -225,14 +280,22 @@ func (a *attempt) follow(ctx context.Context) {
 func (a *attempt) observe() {
 	_, err := os.Stat(filepath.Join(a.dir, startedFile))
 	hasStarted := err == nil || a.application != nil
-	described := a.filter.Groups.Describe(a.group)
 
+	// The snapshot is taken under the lock, so that it has every member whose requests the rules have seen.
 	a.filter.With(func(m *part.Machine) {
+		described := a.filter.Groups.Describe(a.Group)
 		if hasStarted {
 			m.Started(time.Now())
 		}
 		m.Observe(time.Now(), &described)
 	})
+}
+
+// reportIfDue reports a new phase at once, and other progress at intervals.
+func (a *attempt) reportIfDue() {
+	if a.filter.Progress().Phase != a.status.Phase || time.Since(a.status.Written) >= statusInterval {
+		a.report()
+	}
 }
 
 // report publishes the part's progress in the log, the metrics and the state directory.
@@ -242,7 +305,7 @@ func (a *attempt) report() {
 		status.ProcessGroup = a.application.Process.Pid
 	}
 	if status.Phase != a.status.Phase {
-		a.sidecar.Logger().Info("backfill part entered a phase", "group", a.group, "part", a.index, "phase", status.Phase)
+		a.sidecar.Logger().Info("backfill part entered a phase", "group", a.Group, "part", a.index, "phase", status.Phase)
 	}
 	a.status = status
 

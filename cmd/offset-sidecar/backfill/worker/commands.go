@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os/exec"
 	"slices"
 	"time"
@@ -30,6 +31,17 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 	partFlags := []cli.Flag{
 		&cli.IntFlag{Name: "parts", Value: 1, Usage: "split the range file into `N` parts"},
 		&cli.IntFlag{Name: "index", Usage: "the part's number `I`, from 0"},
+		&cli.BoolFlag{
+			Name:  "slice-partitions",
+			Usage: "give each part a slice of every partition, instead of laying the partitions end to end",
+		},
+	}
+	launcherFlags := []cli.Flag{
+		&cli.StringFlag{Name: "ranges", Usage: "process the range file `PART` instead of a computed part of FILE"},
+		&cli.BoolFlag{
+			Name:  "skip-unread-topics",
+			Usage: "at --join-timeout, continue without the topics that the application does not read, and exit with 1",
+		},
 	}
 	stateFlag := []cli.Flag{&cli.StringFlag{
 		Name: "state-dir", Usage: "`DIR` that 'worker run' and 'worker wait' share; use a new one for each attempt",
@@ -42,7 +54,8 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 		p.NewCommand("run FILE [-- COMMAND…]",
 			"run a part's sidecar until SIGTERM; with COMMAND, run that too, until the part ends or stdin closes",
 			func(c *subcommand.Invocation) error { return run(c, open) },
-			partFlags, stateFlag, tuning.Flags, subcommand.Flags("run", slices.Concat(SharedSettings, listenSettings)...)),
+			partFlags, launcherFlags, stateFlag, tuning.Flags,
+			subcommand.Flags("run", slices.Concat(SharedSettings, listenSettings)...)),
 		p.NewCommand("wait",
 			"wait for the result of 'worker run'; exits with 1 if the part should be run again, or 4 if that is useless",
 			waitForResult, stateFlag))
@@ -72,9 +85,8 @@ func SplitArgs(c *subcommand.Invocation) (path string, command []string, err err
 
 // task is the part that a command line names.
 type task struct {
-	group   string
+	part.Task
 	index   int
-	ranges  rangefile.Ranges
 	command []string
 	options tuning.Options
 	config  *settings.Config
@@ -89,23 +101,56 @@ func readTask(c *subcommand.Invocation) (*task, error) {
 	if err != nil {
 		return nil, exit.UsageError(err)
 	}
-	t := &task{group: file.Group, index: c.Int("index"), command: command}
-
-	if c.Int("parts") < 1 {
-		return nil, c.UsageError("--parts must be at least 1")
+	t := &task{index: c.Int("index"), command: command}
+	t.Task = part.Task{
+		Group: file.Group, FileTopics: map[string]rangefile.TopicID{},
+		SeesExit: len(command) > 0, SkipsUnreadTopics: c.Bool("skip-unread-topics"),
 	}
-	parts := file.Ranges.Split(c.Int("parts"))
-	if t.index < 0 || t.index >= len(parts) {
-		return nil, c.UsageError(fmt.Sprintf("--index %d: %s has %s, numbered from 0",
-			t.index, path, phrase.Quantity(len(parts), "part")))
+	if t.SkipsUnreadTopics && !t.SeesExit {
+		return nil, c.UsageError("--skip-unread-topics needs the application's command, after --")
 	}
-	t.ranges = parts[t.index]
+	for _, r := range file.Ranges {
+		t.FileTopics[r.Topic] = r.TopicID
+	}
+	if t.Ranges, err = choosePart(c, path, file); err != nil {
+		return nil, err
+	}
 
 	if t.options, err = tuning.Parse(c); err != nil {
 		return nil, err
 	}
 	t.config, err = LoadSettings(c)
 	return t, err
+}
+
+// choosePart returns the ranges that the flags select.
+func choosePart(c *subcommand.Invocation, path string, file rangefile.File) (rangefile.Ranges, error) {
+	if partPath := c.String("ranges"); partPath != "" {
+		given, err := rangefile.Read(partPath)
+		if err != nil {
+			return nil, exit.UsageError(fmt.Errorf("--ranges: %w", err))
+		}
+		parts := given.Ranges.Split(1)
+		if len(parts) != 1 {
+			return nil, c.UsageError("--ranges: " + partPath + " must have ranges, and at most one for each partition")
+		}
+		return parts[0], nil
+	}
+
+	if c.Int("parts") < 1 {
+		return nil, c.UsageError("--parts must be at least 1")
+	}
+	split := file.Ranges.Split
+	if c.Bool("slice-partitions") {
+		split = file.Ranges.Slice
+	}
+	parts := split(c.Int("parts"))
+	index := c.Int("index")
+	if index < 0 || index >= len(parts) {
+		return nil, c.UsageError(fmt.Sprintf("--index %d: %s has %s, numbered from 0",
+			index, path, phrase.Quantity(len(parts), "part")))
+	}
+	return parts[index], nil
 }
 
 // check implements 'worker check'. It does not wait long for the upstream cluster, so that a wrong address or login
@@ -124,7 +169,7 @@ func check(c *subcommand.Invocation) error {
 		return exitError(failure)
 	}
 	k.Close()
-	for _, r := range t.ranges {
+	for _, r := range t.Ranges {
 		fmt.Fprintf(c.Stdout, "Part %d has %v.\n", t.index, r)
 	}
 	return nil
@@ -140,6 +185,9 @@ func (t *task) awaitPreflight(ctx context.Context, log io.Writer, limit time.Dur
 			return k, failure
 		}
 		if time.Now().After(deadline) {
+			if absent, isAbsent := errors.AsType[preflight.Absent](err); isAbsent {
+				return nil, absent.Failure
+			}
 			return nil, part.Failuref(part.Unavailable, "%v", err)
 		}
 		if time.Since(loggedAt) >= time.Minute && ctx.Err() == nil {
@@ -167,19 +215,30 @@ func (t *task) preflight(ctx context.Context) (_ *remote.Kafka, err error) {
 		}
 	}()
 
-	identified, err := preflight.Identify(ctx, k, t.ranges)
+	identified, err := preflight.Identify(ctx, k, t.Ranges)
 	if err != nil {
 		return nil, err
 	}
-	t.ranges = identified
+	t.Ranges = identified
 
-	if !t.options.Force {
-		cleanups, err := preflight.ReadCleanups(ctx, k, t.ranges.Topics())
+	// Newer clients fetch by id, and must get nothing of the file's other topics either.
+	topics, err := k.DescribeTopics(ctx, slices.Collect(maps.Keys(t.FileTopics)))
+	if err != nil {
+		return nil, err
+	}
+	for name, topic := range topics {
+		if topic.Err == nil {
+			t.FileTopics[name] = rangefile.TopicID(topic.ID)
+		}
+	}
+
+	if !t.options.AcceptsCompacted() {
+		cleanups, err := preflight.ReadCleanups(ctx, k, t.Ranges.Topics())
 		if err := cmp.Or(err, cleanups.RefuseCompacted()); err != nil {
 			return nil, err
 		}
 	}
-	if err := preflight.CheckOffsets(ctx, k, t.ranges); err != nil {
+	if err := preflight.CheckOffsets(ctx, k, t.Ranges); err != nil {
 		return nil, err
 	}
 	return k, nil

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
@@ -62,5 +63,9 @@ func printStatus(w io.Writer, status, previous Status) {
 			fmt.Fprintf(w, "Warning: %s.\n", warning)
 		}
 	}
-	fmt.Fprintf(w, "%s: %d of %d records committed\n", status.Phase, status.Committed, status.Total)
+	fmt.Fprintf(w, "%s: %d of %d offsets committed, %d delivered\n",
+		status.Phase, status.Committed, status.Total, status.Delivered)
+	if status.Phase == part.Done {
+		fmt.Fprintln(w, "Not checked: how the application ends, and work that it still holds after --final-wait.")
+	}
 }

@@ -1,0 +1,112 @@
+package part
+
+import (
+	"testing"
+	"time"
+)
+
+var (
+	terminated = Exit{Outcome: Terminated, Status: "signal: terminated", WasStopped: true}
+	failedStop = Exit{Outcome: Errored, Status: "exit status 1", WasStopped: true}
+	crashed    = Exit{Outcome: Errored, Status: "exit status 1"}
+	finished   = Exit{Outcome: Succeeded, Status: "exit status 0"}
+)
+
+func TestPartIsDoneOnlyAfterACleanEnd(t *testing.T) {
+	for _, test := range []struct {
+		exit       Exit
+		acceptsAny bool
+		want       Phase
+	}{
+		{terminated, false, Done},
+		{Exit{Outcome: Succeeded, WasStopped: true}, false, Done},
+		{failedStop, false, Failed},
+		{failedStop, true, Done},
+		{crashed, true, Failed},
+	} {
+		h := waiting(t)
+		h.task.SeesExit = true
+		h.options.AcceptAnyExit = test.acceptsAny
+		h.pass(usual.FinalWait)
+		h.leave()
+		h.expectPhase(Stopping)
+		h.Exited(h.now, test.exit)
+		h.expectPhase(test.want)
+		if test.want == Failed {
+			h.expectFailure(Interrupted, "--accept-any-exit")
+		}
+	}
+}
+
+func TestJobIsDoneAfterItsExitAndACheckOfTheTopics(t *testing.T) {
+	h := child(t, 0, 10, usual)
+	h.fetch(0, 1<<20)
+	h.commit(10)
+	h.leave()
+	h.pass(time.Minute)
+	h.expectPhase(Leaving)
+
+	h.now = h.now.Add(time.Second)
+	h.Exited(h.now, finished)
+	h.Observe(h.now, &h.described)
+	h.expectPhase(Leaving)
+	h.pass(time.Second)
+	h.expectPhase(Done)
+}
+
+// librdkafka leaves when the application hangs on a record that it has committed.
+func TestMemberThatLeavesAfterTheLastCommitNeedsExitZero(t *testing.T) {
+	for text, end := range map[string]func(*harness){
+		"has not exited": func(h *harness) { h.pass(usual.StallTimeout) },
+		"exit status 1":  func(h *harness) { h.Exited(h.now, crashed) },
+	} {
+		h := child(t, 0, 10, usual)
+		h.fetch(0, 1<<20)
+		h.commit(10)
+		h.leave()
+		end(h)
+		h.expectPhase(Failed)
+		h.expectFailure(h.failure.Cause, text)
+	}
+}
+
+func TestJobThatEndsBeforeTheHeldBackOffsetFails(t *testing.T) {
+	h := child(t, 0, 40, usual)
+	h.end = 40
+	h.fetch(0, 1<<20)
+	h.Exited(h.now, finished)
+	h.expectFailure(Interrupted, "held back")
+}
+
+func TestFailedPartSettlesOnlyOldCommitsAndOnlyAfterACleanEnd(t *testing.T) {
+	stop := func(h *harness) { h.Fail(Failuref(Interrupted, "stopped")) }
+	for name, test := range map[string]struct {
+		fail func(*harness)
+		exit Exit
+		want int64
+	}{
+		"interrupted":               {stop, terminated, 10},
+		"a commit after the stop":   {func(h *harness) { h.pass(time.Minute); stop(h); h.commit(35) }, terminated, 10},
+		"a rewind":                  {func(h *harness) { h.commit(4); stop(h) }, terminated, 4},
+		"a job that ends too early": {(*harness).leave, finished, 10},
+		"a failed upload":           {stop, failedStop, 0},
+		"a crash":                   {func(*harness) {}, crashed, 0},
+		"a crash that is overtaken": {(*harness).leave, terminated, 0},
+		"a member that timed out":   {func(h *harness) { h.described.Members = nil; h.pass(0) }, finished, 0},
+		"a gap":                     {func(h *harness) { h.fetch(50, 1) }, terminated, 0},
+		"a gap after the stop":      {func(h *harness) { stop(h); h.commit(50) }, terminated, 0},
+	} {
+		h := child(t, 0, 40, usual)
+		h.fetch(0, 1<<20)
+		for _, offset := range []int64{5, 10, 20, 30} {
+			h.pass(usual.FinalWait / 2)
+			h.commit(offset)
+		}
+		test.fail(h)
+		h.Exited(h.now, test.exit)
+		h.expectPhase(Failed)
+		if got := h.Progress().Settled.Count(); got != test.want {
+			t.Errorf("%s: %d offsets are settled, want %d", name, got, test.want)
+		}
+	}
+}

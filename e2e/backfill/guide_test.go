@@ -1,0 +1,75 @@
+//go:build e2e
+
+package backfill
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// followGuide runs the shell block under a heading of the guide, beside the range file. ./app is the application, and
+// more has other programs, as shell scripts by name.
+func (s *scene) followGuide(heading string, more map[string]string) *lab.Process {
+	page, err := os.ReadFile(filepath.Join(rig.Paths(s.T).Root, "docs/guides/backfill.md"))
+	rig.Check(s.T, err)
+	_, script, _ := strings.Cut(string(page), "# "+heading+"\n")
+	_, script, _ = strings.Cut(script, "```sh\n")
+	script, _, _ = strings.Cut(script, "```")
+	script = strings.ReplaceAll(script, "kafka:9092", s.kafka.Addrs()+" --allow-listener --final-wait 2s")
+
+	binary, err := lab.Binary()
+	rig.Check(s.T, err)
+	app := s.app("plain")
+	var words []string
+	for _, word := range app.Args {
+		words = append(words, phrase.ShellQuote(word))
+	}
+	more["app"] = "exec " + strings.Join(words, " ")
+	more["offset-sidecar"] = fmt.Sprintf(`exec %s "$@"`, phrase.ShellQuote(binary))
+
+	dir := filepath.Dir(s.path)
+	for name, content := range more {
+		rig.Check(s.T, os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+content+"\n"), 0o755))
+	}
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Dir = dir
+	cmd.Env = append(app.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
+	return rig.StartBackground(s.T, "guide", cmd)
+}
+
+func TestRehearsalProcessesAHundredRecords(t *testing.T) {
+	s := newScene(t, rig.SharedLiveKafka(t), 2)
+	for partition := range int32(2) {
+		s.produce(partition, values(300))
+		s.addRange(partition, 20, 300)
+	}
+	p := s.followGuide("Rehearsing", map[string]string{})
+
+	s.ranges = s.ranges[:1]
+	s.ranges[0].Stop = 120
+	s.expectExact(p, "Done: 100 offsets")
+}
+
+// dockerStandIn needs no engine. Like Docker, it passes on only the variables that -e names. It refuses a container that
+// could not reach its worker, or whose first process would ignore SIGTERM.
+const dockerStandIn = `case " $* " in *" --network host "*) ;; *) exit 125 ;; esac
+case " $* " in *" --init "*) ;; *) exit 125 ;; esac
+variables=
+while [ $# -gt 1 ]; do
+  if [ "$1" = -e ]; then variables="$variables $2=$(printenv "$2")"; fi
+  shift
+done
+exec env -i $variables ./app`
+
+func TestRecipeForAnImagePassesWhatTheApplicationNeeds(t *testing.T) {
+	s := simpleScene(t)
+	s.expectExact(s.followGuide("If the application is an image", map[string]string{"docker": dockerStandIn}))
+}
