@@ -1,6 +1,7 @@
 package groups_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -95,5 +97,44 @@ func TestLiveSeekSavesFromTheStoredOffset(t *testing.T) {
 
 		g.expect("seek g --all-topics --to latest --live --execute --save "+path, exit.OK, "--upstream "+g.upstream)
 		expectRangeFile(t, path, "t-1:4-10")
+	})
+}
+
+func TestSeekRefusesToSaveWhatIsListedAsFinished(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
+		cmdtest.FillTopic(t, broker, "t")
+		g := &liveGroup{t: t}
+		path := filepath.Join(t.TempDir(), "gap.json")
+		seek := "seek g --topic t:0 --execute --bootstrap " + broker
+		g.expect(seek+" --to 5 --save "+path, exit.OK)
+
+		list, err := rangefile.Read(path)
+		list.Note = rangefile.DoneNote + list.Note
+		if err := errors.Join(err, rangefile.Write(rangefile.DonePath(path), list)); err != nil {
+			t.Fatal(err)
+		}
+		g.expect(seek+" --to 7 --save "+path, exit.OK)
+
+		g.expect(seek+" --to 3", exit.OK)
+		g.expect(seek+" --to 9 --save "+path, exit.Usage, "t-0 offsets 3 to 4 as finished", "new name")
+		expectRangeFile(t, path, "t-0:0-7")
+		g.expect(seek+" --to 9 --save "+path+"2", exit.OK)
+		expectRangeFile(t, path+"2", "t-0:3-9")
+	})
+}
+
+func TestSeekWarnsThatABackfillRefusesACompactedTopic(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
+		cmdtest.FillTopic(t, broker, "t")
+		compact := []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}
+		if _, err := kadm.NewClient(cmdtest.Client(t, broker)).AlterTopicConfigs(t.Context(), compact, "t"); err != nil {
+			t.Fatal(err)
+		}
+		seek := "seek g --topic t --to 5 --bootstrap " + broker + " --save " + filepath.Join(t.TempDir(), "gap.json")
+		(&liveGroup{t: t}).expect(seek, exit.OK, "topic t is compacted", "--allow-compacted")
 	})
 }

@@ -1,10 +1,16 @@
 package groups
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
+	"maps"
+	"os"
+	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -62,6 +68,10 @@ func (k *kafkaClient) saveSkips(ctx context.Context, c *subcommand.Invocation, c
 		widen, verb = rangefile.Add, "Saved"
 	}
 	added := s.skippedBy(changes)
+	if err := refuseFinished(c.String("save"), added); err != nil {
+		return nil, exit.UsageError(fmt.Errorf("--save: %w; choose a new name for the file. No offset was changed", err))
+	}
+	warnOfCompaction(ctx, c, k, added.Ranges)
 	file, err := widen(c.String("save"), added)
 	if err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
@@ -78,7 +88,57 @@ func (k *kafkaClient) saveSkips(ctx context.Context, c *subcommand.Invocation, c
 	if !c.Bool("execute") {
 		return nil, nil
 	}
+
+	// The container may be gone before the seek ends. The prefix keeps this copy apart from the one at the end.
+	if isInContainer(c) {
+		var line bytes.Buffer
+		_ = json.Compact(&line, file.Encode())
+		fmt.Fprintf(c.Stderr, "range file: %s\n", &line)
+	}
 	return s, nil
+}
+
+// refuseFinished returns an error if a backfill of the file at path would take some of the added offsets for finished.
+func refuseFinished(path string, added rangefile.File) error {
+	file, err := rangefile.Widened(path, added)
+	if err != nil {
+		return err
+	}
+
+	// A backfill refuses a list that it cannot read, so that hides nothing.
+	done, _ := rangefile.ReadDone(rangefile.DonePath(path), file)
+	if again := added.Ranges.Intersect(done); len(again) > 0 {
+		return fmt.Errorf("%s lists %v as finished, so a backfill would leave them out", rangefile.DonePath(path), again)
+	}
+	return nil
+}
+
+// warnOfCompaction warns of the topics that a backfill would refuse. A login that cannot see that gets no warning.
+func warnOfCompaction(ctx context.Context, c *subcommand.Invocation, k *kafkaClient, ranges rangefile.Ranges) {
+	if ranges.Count() == 0 {
+		return
+	}
+	cleanups, _ := preflight.ReadCleanups(ctx, k.Kafka, ranges.Topics())
+	for _, topic := range slices.Sorted(maps.Keys(cleanups)) {
+		if cleanups[topic].IsCompacted {
+			phrase.Fprintf(c.Stderr, "warning: --save: topic %s is compacted, so a backfill refuses it without "+
+				"--allow-compacted: an old record could overwrite a newer one\n", topic)
+		}
+	}
+}
+
+// isInContainer reports whether the command runs in our image, or in any that Kubernetes, Docker or Podman has started.
+func isInContainer(c *subcommand.Invocation) bool {
+	isSet := func(name string) bool {
+		_, ok := c.Lookup(name)
+		return ok
+	}
+	exists := func(path string) bool {
+		_, err := os.Stat(path)
+		return err == nil
+	}
+	return slices.ContainsFunc([]string{settings.ContainerVariable, "KUBERNETES_SERVICE_HOST", "container"}, isSet) ||
+		slices.ContainsFunc([]string{"/.dockerenv", "/run/.containerenv"}, exists)
 }
 
 // readLogs fills in logs, and warns where a range cannot start at the committed offset.
@@ -146,6 +206,10 @@ func (s *savedSkips) widen(done []change) error {
 		return fmt.Errorf("--save: %w; the seek has also skipped %v, so add that to the file", err, missing)
 	}
 	s.file = file
+
+	if err := refuseFinished(s.invocation.String("save"), more); err != nil {
+		return fmt.Errorf("--save: %w, but the seek has skipped them again; delete that list", err)
+	}
 	return nil
 }
 
@@ -158,8 +222,8 @@ func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
 	phrase.Fprintf(c.Stdout, "\n%s has %s. Once skipped, they do not count as lag, and only a backfill processes them.\n",
 		c.String("save"), describeRanges(s.file.Ranges))
 
-	// The image has no tools with which to copy a file out of it.
-	if _, isInImage := c.Lookup(settings.ContainerVariable); isInImage {
+	// A container can be replaced at any time, and may have no tools with which to copy a file out of it.
+	if isInContainer(c) {
 		fmt.Fprintf(c.Stdout, "That file is in the container, so keep this copy:\n%s", s.file.Encode())
 	}
 	if hasMore := s.warnOfBadRecord(); hasMore {
