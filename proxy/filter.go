@@ -21,6 +21,8 @@ type Filter interface {
 	Disconnected()
 	// SawTLS is called when a client starts a TLS handshake on a plaintext port.
 	SawTLS()
+	// SASLRefused is called when a broker refuses a client's SASL handshake, so that it has no such mechanism.
+	SASLRefused()
 
 	// Inspects reports whether requests with this API key must pass Admit.
 	Inspects(key kmsg.Key) bool

@@ -97,6 +97,9 @@ func (c *conn) relayLogin(s *slot, frame []byte) error {
 
 	c.bufferFrame(frame)
 	if code != 0 {
+		if filter := c.proxy.config.Filter; filter != nil && s.apiKey == keySaslHandshake {
+			filter.SASLRefused()
+		}
 		return c.loginFailed("err", kerr.ErrorForCode(code), "upstream", s.upstream.addr)
 	}
 	if c.acls != nil {

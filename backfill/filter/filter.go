@@ -68,6 +68,8 @@ func (f *Filter) Disconnected() { f.With(func(m *part.Machine) { m.Disconnected(
 
 func (f *Filter) SawTLS() { f.With((*part.Machine).SawTLS) }
 
+func (f *Filter) SASLRefused() { f.With((*part.Machine).SASLRefused) }
+
 func (f *Filter) Inspects(key kmsg.Key) bool { return part.Inspects(key) }
 
 func (f *Filter) Admit(key kmsg.Key, req kmsg.Request) (ok bool) {

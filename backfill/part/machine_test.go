@@ -79,6 +79,7 @@ func TestJoinTimeoutExplainsWhatTheApplicationDid(t *testing.T) {
 		"no connection":          func(*harness) {},
 		"assign()":               func(h *harness) { h.Connected(); h.expectFetch(0) },
 		"SASL request":           func(h *harness) { h.Connected(); h.send(&kmsg.SASLHandshakeRequest{}) },
+		"broker has refused":     func(h *harness) { h.Connected(); h.SASLRefused() },
 		"TLS handshake":          func(h *harness) { h.Connected(); h.SawTLS() },
 		"address of its own":     func(h *harness) { h.Connected() },
 		"joined only other":      func(h *harness) { h.send(&kmsg.ConsumerGroupHeartbeatRequest{Group: "other"}) },

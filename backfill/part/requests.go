@@ -158,14 +158,21 @@ func (m *Machine) objectToSubscription(id, assignor string, topics []string) str
 }
 
 // SawTLS records that a client has started a TLS handshake with a worker that has no certificate.
-func (m *Machine) SawTLS() {
-	const text = "the application started a TLS handshake with the worker: turn its TLS and SASL off, " +
-		"and give their settings to --upstream-config"
+func (m *Machine) SawTLS() { m.objectToSecurity("started a TLS handshake with the worker") }
+
+// SASLRefused records that a broker does not offer the SASL mechanism that a client has asked for.
+func (m *Machine) SASLRefused() {
+	m.objectToSecurity("sent a SASL request, which the broker has refused")
+}
+
+// objectToSecurity fails a part that has not begun. Afterwards, the client is not the consumer.
+func (m *Machine) objectToSecurity(what string) {
+	text := "the application " + what + ": turn its TLS and SASL off, and give their settings to --upstream-config"
 	if m.sawJoin {
 		m.warn(text)
 		return
 	}
-	m.failf(NotJoined, text)
+	m.failf(NotJoined, "%s", text)
 }
 
 func (m *Machine) noteJoin(id string) (pauseGroup string) {

@@ -226,3 +226,21 @@ func TestBackfillOutlastsTheOnlyBroker(t *testing.T) {
 	s.expect(p, 0)
 	s.checkNoneMissing(p)
 }
+
+// For a moment after its start, a broker with ZooKeeper denies that its topics exist.
+func TestBackfillOutlastsRestartsOfABrokerWithZooKeeper(t *testing.T) {
+	s := newScene(t, rig.OwnKafka(t, lab.Oldest), 1)
+	s.produce(0, values(3000))
+	s.addRange(0, 0, 3000)
+	p := s.start(s.app("plain"), "--rate", "50", "--retries", "0")
+	s.await(p, "read ")
+
+	for range 3 {
+		rig.Check(t, s.kafka.Brokers[0].Signal(syscall.SIGTERM))
+		_, err := s.kafka.Brokers[0].Wait()
+		rig.Check(t, err)
+		rig.RestoreBrokers(t, s.kafka)
+	}
+	s.expect(p, 0)
+	s.checkNoneMissing(p)
+}

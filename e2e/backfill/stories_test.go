@@ -80,10 +80,11 @@ func TestCopyThatJoinsProductionIsStoppedBeforeTheJoinTimeout(t *testing.T) {
 	s.expect(s.start(own, "--join-timeout", "1h"), 1, "has joined production's group")
 }
 
-func TestApplicationWithTLSIsRefusedBeforeTheJoinTimeout(t *testing.T) {
+func TestApplicationWithTLSOrSASLIsRefusedBeforeTheJoinTimeout(t *testing.T) {
 	t.Parallel()
 	s := simpleScene(t)
 	s.expect(s.start(s.app("tls"), "--join-timeout", "1h"), 1, "TLS handshake")
+	s.expect(s.start(s.app("sasl"), "--join-timeout", "1h"), 1, "SASL request, which the broker has refused")
 }
 
 func TestJobThatEndsByItselfRunsOnce(t *testing.T) {

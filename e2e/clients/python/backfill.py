@@ -44,6 +44,8 @@ if habit == "ignores-sigterm":
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
 if habit == "tls":
     brokers["security.protocol"] = "SSL"
+if habit == "sasl":
+    brokers.update({"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "app", "sasl.password": "x"})
 
 if habit == "looks-up":
     table = Consumer({**brokers, "group.id": group + "-table", "auto.offset.reset": "earliest"})
