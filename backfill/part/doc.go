@@ -16,7 +16,8 @@
 //   - The last record of each range is committed, not counting markers and aborted records (cursor.go).
 //   - The members then revoked their partitions, and were heard from after the final wait. A commit can precede the
 //     work, so the part fails if one of them goes away too early (members.go).
-//   - The application ended cleanly after SIGTERM. Exiting with 0 by itself replaces that and the final wait (end.go).
+//   - The application ended cleanly after SIGTERM. Leaving the group and exiting with 0 replaces that and the final
+//     wait (end.go).
 //   - The topics still had their ids after the last commit.
 //
 // A partition whose range is delivered is left out of the fetches that the broker gets. So it needs no pause of its

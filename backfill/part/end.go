@@ -65,7 +65,7 @@ func (m *Machine) awaitExit() {
 // Exited records that all processes of the application have ended. The latest snapshot must have its last commit.
 func (m *Machine) Exited(now time.Time, exit Exit) {
 	m.exit = &exit
-	isFinishedJob := exit.Outcome == Succeeded && !exit.WasStopped && m.firstUnfinished() == nil
+	looksFinished := exit.Outcome == Succeeded && !exit.WasStopped && m.firstUnfinished() == nil
 
 	switch {
 	case m.phase.IsFinal():
@@ -74,8 +74,11 @@ func (m *Machine) Exited(now time.Time, exit Exit) {
 	case m.phase == Stopping:
 		m.failHere(Interrupted, "everything was committed, but the application did not end cleanly after SIGTERM (%s), "+
 			"so its last work may be lost. If it always ends like that, add --accept-any-exit", exit.Status)
-	case isFinishedJob:
+	case looksFinished && m.haveHoldersLeft():
 		m.finish(now, Leaving)
+	case looksFinished:
+		m.failHere(Interrupted, "the application exited (%s) with everything committed, but did not leave its group, so "+
+			"it may have crashed behind a script. Make it close its consumers, and give them no group.instance.id", exit.Status)
 	case !m.sawJoin:
 		m.failf(Interrupted, "the application exited (%s) before it joined group %s through the worker; %s",
 			exit.Status, phrase.Group(m.task.Group), m.explainNoJoin())
@@ -93,7 +96,7 @@ func (m *Machine) hasEndedCleanly() bool {
 	case m.exit == nil:
 		return false
 	case m.exit.Outcome == Succeeded:
-		return true
+		return m.exit.WasStopped || m.haveHoldersLeft()
 	case !m.exit.WasStopped || m.hasLostMember:
 		// SIGTERM may only have overtaken a crash.
 		return false

@@ -54,6 +54,24 @@ func TestJobIsDoneAfterItsExitAndACheckOfTheTopics(t *testing.T) {
 	h.expectPhase(Done)
 }
 
+// A shell exits with 0 after a crash in './app | tee log'.
+func TestExitZeroDoesNotFinishAJobThatHasNotLeft(t *testing.T) {
+	for name, beforeExit := range map[string]func(*harness){
+		"at once":           func(*harness) {},
+		"after its session": func(h *harness) { h.described.Members = nil; h.pass(0) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := child(t, 0, 10, usual)
+			h.fetch(0, 1<<20)
+			h.commit(10)
+			beforeExit(h)
+			h.Exited(h.now, finished)
+			h.pass(time.Second)
+			h.expectPhase(Failed)
+		})
+	}
+}
+
 // librdkafka leaves when the application hangs on a record that it has committed.
 func TestMemberThatLeavesAfterTheLastCommitNeedsExitZero(t *testing.T) {
 	for text, end := range map[string]func(*harness){
@@ -91,6 +109,7 @@ func TestFailedPartSettlesOnlyOldCommitsAndOnlyAfterACleanEnd(t *testing.T) {
 		"a job that ends too early": {(*harness).leave, finished, 10},
 		"a failed upload":           {stop, failedStop, 0},
 		"a crash":                   {func(*harness) {}, crashed, 0},
+		"a crash behind a shell":    {func(*harness) {}, finished, 0},
 		"a crash that is overtaken": {(*harness).leave, terminated, 0},
 		"a member that timed out":   {func(h *harness) { h.described.Members = nil; h.pass(0) }, finished, 0},
 		"a gap":                     {func(h *harness) { h.fetch(50, 1) }, terminated, 0},

@@ -37,6 +37,8 @@ type Failure struct {
 	Position string `json:"position,omitempty"`
 	// Missing has the offsets that no attempt can process. The part could succeed without them.
 	Missing rangefile.Ranges `json:"missing,omitempty"`
+	// IsTopicGone is set if the topic in Missing was deleted or recreated, so that all other parts lack it too.
+	IsTopicGone bool `json:"topic_gone,omitempty"`
 }
 
 // Failuref returns a Failure with a formatted message.

@@ -120,6 +120,7 @@ type Machine struct {
 	sawSASL        bool
 	sawFetch       bool
 	sawJoin        bool
+	sawLeave       bool // of a holder
 	hasDelivered   bool
 }
 

@@ -47,9 +47,14 @@ func (m *Machine) overlapsPart(assigned group.TopicPartitions) bool {
 func (m *Machine) noteLeave(now time.Time, id, member string) {
 	if id == m.task.Group && m.holders[member] {
 		delete(m.holders, member)
+		m.sawLeave = true
 		m.loseMember(now, "a consumer left the group")
 	}
 }
+
+// haveHoldersLeft reports whether the application has closed its consumers. One that has crashed has not, even if a
+// script around it exits with 0.
+func (m *Machine) haveHoldersLeft() bool { return m.sawLeave && len(m.holders) == 0 }
 
 // loseMember fails the part, unless everything is committed and the application can still vouch for its work by exiting
 // with 0.
