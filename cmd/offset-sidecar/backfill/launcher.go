@@ -259,11 +259,26 @@ func (l *launcher) giveUp(ranges rangefile.Ranges, reason string) {
 	l.queue = slices.DeleteFunc(l.queue, func(queued queuedPart) bool { return len(l.parts[queued.index]) == 0 })
 }
 
+// missingAfter returns the offsets that a failure shows to be missing. Each part would otherwise wait for a deleted topic.
+func (l *launcher) missingAfter(failure *part.Failure) rangefile.Ranges {
+	if !failure.IsTopicGone {
+		return failure.Missing
+	}
+
+	var missing rangefile.Ranges
+	for _, ranges := range l.parts {
+		missing = missing.Union(ranges.OfTopics(failure.Missing.Topics()...))
+	}
+	return missing
+}
+
 // retryOrGiveUp decides what becomes of a part whose attempt has failed.
 func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 	repeated := offsets(max(0, p.status.Delivered-p.status.Settled.Count()))
 	if len(failure.Missing) > 0 {
-		l.giveUp(failure.Missing, failure.Message)
+		if missing := l.missingAfter(failure); len(missing) > 0 {
+			l.giveUp(missing, failure.Message)
+		}
 		if len(l.parts[p.index]) > 0 {
 			l.logf("Part %d starts again with the rest, and will repeat up to %s.", p.index, repeated)
 			l.queue = slices.Insert(l.queue, 0, queuedPart{index: p.index})

@@ -48,14 +48,14 @@ func Identify(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) (ra
 		isOtherID := !r.TopicID.IsZero() && r.TopicID != id
 		switch {
 		case errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
-			return nil, Absent{missingf(ranges.OfTopics(r.Topic),
+			return nil, Absent{topicGonef(ranges.OfTopics(r.Topic),
 				"topic %s does not exist at %s: it was deleted, or the range file is for another cluster", r.Topic, k.Label)}
 		case errors.Is(topic.Err, kerr.TopicAuthorizationFailed):
 			return nil, badRangef("access to topic %s is denied: set --upstream-config to a login that may read it", r.Topic)
 		case topic.Err != nil:
 			return nil, k.WrapErr("describing topic "+r.Topic, topic.Err)
 		case isOtherID:
-			failure := missingf(ranges.OfTopics(r.Topic), "topic %s has the id %v instead of %v: it was recreated, "+
+			failure := topicGonef(ranges.OfTopics(r.Topic), "topic %s has the id %v instead of %v: it was recreated, "+
 				"or the range file is for another cluster, so its offsets name other records", r.Topic, id, r.TopicID)
 			if id.IsZero() {
 				return nil, Absent{failure}
@@ -131,5 +131,11 @@ func badRangef(format string, args ...any) error {
 func missingf(missing rangefile.Ranges, format string, args ...any) *part.Failure {
 	failure := part.Failuref(part.BadRange, format, args...)
 	failure.Missing = missing
+	return failure
+}
+
+func topicGonef(missing rangefile.Ranges, format string, args ...any) *part.Failure {
+	failure := missingf(missing, format, args...)
+	failure.IsTopicGone = true
 	return failure
 }
