@@ -162,7 +162,7 @@ func (rs Ranges) Slice(n int) []Ranges {
 
 // sliceCounts returns into how many slices each range of a partition is cut. The range with the largest slices gets one
 // more, until there are n, and none is more than half above an Nth of the partition. That tolerance lets the remainders
-// of n interrupted parts stay n parts.
+// of n interrupted parts stay n parts, unless they differ much.
 func (rs Ranges) sliceCounts(n int) []int {
 	counts := slices.Repeat([]int{1}, len(rs))
 	sizeOf := func(i int) int64 { return rs[i].Count() / int64(counts[i]) }

@@ -110,7 +110,14 @@ func TestSliceSharesALongRangeBesideAShortOne(t *testing.T) {
 	}
 }
 
-func TestResumingDoesNotMultiplyTheParts(t *testing.T) {
+func TestUnevenRemaindersAddOnePart(t *testing.T) {
+	rest := Ranges{orders(0, 0, 2500), orders(0, 4500, 5000), orders(0, 7000, 7500), orders(0, 9500, 10_000)}
+	if parts := rest.Slice(4); len(parts) != 5 {
+		t.Errorf("%v became %v", rest, parts)
+	}
+}
+
+func TestResumingDoesNotMultiplyEvenParts(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 3))
 	rest := Ranges{orders(0, 0, 100_000), orders(1, 0, 70_000)}
 	for range 5 {

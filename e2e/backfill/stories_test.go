@@ -111,7 +111,7 @@ func TestIdleConsumerMayBeRenewed(t *testing.T) {
 	s.addRange(0, 0, 1000)
 	retry := newScene(t, s.kafka, 1)
 	p := s.start(withEnv(s.app("renews-idle-consumer"), "RETRY_TOPIC="+retry.name), "--retries", "0")
-	s.expect(p, 0)
+	s.expect(p, 0, "the idle consumer has joined")
 	s.checkNoneMissing(p)
 }
 

@@ -47,8 +47,9 @@ func watchProduction(ctx context.Context, config *settings.Config, id string, fo
 			members, _ := membersOf(ctx, k, id)
 			if strays := newLocalMembers(before, members, own); len(strays) > 0 {
 				found <- fmt.Errorf("a consumer on this host has joined production's group %s (%s), so the copy was "+
-					"stopped. It has an address of its own, which overrides KAFKA_BOOTSTRAP_SERVERS: make it use that "+
-					"variable. It may have processed some of production's records",
+					"stopped. If production has just started here, run the command again. Otherwise the copy has an "+
+					"address of its own, and may have processed some of production's records: make it use "+
+					"KAFKA_BOOTSTRAP_SERVERS",
 					phrase.Group(id), remote.FormatMembers(strays))
 				return
 			}

@@ -75,6 +75,8 @@ while True:
             idle.poll(0.1)
             for record in consumer.consume(1, 0.1):
                 process(record)
+        if idle.memberid():
+            print("the idle consumer has joined", flush=True)
         idle.close()
         habit = "plain"
 
