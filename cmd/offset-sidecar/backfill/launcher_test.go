@@ -21,7 +21,6 @@ func scriptArgs(path, addr, script string, flags ...string) []string {
 }
 
 func TestApplicationThatEndsBadlyIsNotDone(t *testing.T) {
-	t.Parallel()
 	addr, _ := startKafka(t)
 	path := writeRange(t, rangefile.Range{Topic: "orders", Start: 5, Stop: 15})
 	const script = `EXIT_AT_SIGTERM=3 exec "$0" application`
@@ -35,7 +34,6 @@ func TestApplicationThatEndsBadlyIsNotDone(t *testing.T) {
 }
 
 func TestOutputGoesToAFileForEachWorker(t *testing.T) {
-	t.Parallel()
 	addr, _ := startKafka(t)
 	path := writeRange(t, rangefile.Range{Topic: "orders", Start: 5, Stop: 6})
 	dir := filepath.Join(t.TempDir(), "logs")
@@ -48,7 +46,6 @@ func TestOutputGoesToAFileForEachWorker(t *testing.T) {
 }
 
 func TestWhatExistsIsProcessedAndTheRestIsListed(t *testing.T) {
-	t.Parallel()
 	addr, _ := startKafka(t)
 	path := writeRange(t, rangefile.Range{Topic: "orders", Stop: 10})
 	args := scriptArgs(path, addr, `exec "$0" application`)
