@@ -369,11 +369,15 @@ func (c *Coordinator) diskIsFull(now time.Time) bool {
 
 func (c *Coordinator) logDiskFull() {
 	if err := c.leadership.CheckDir(); err != nil {
-		c.logger.Error("data directory is gone; rejecting commits and group changes", "err", err,
-			"hint", "restart the sidecar, which then starts with an empty --data-dir")
+		c.logMissingDir(err)
 		return
 	}
 	c.logger.Error("disk is full; rejecting commits and group changes", "hint", "free up space on the volume of --data-dir")
+}
+
+func (c *Coordinator) logMissingDir(err error) {
+	c.logger.Error("data directory is gone; rejecting commits and group changes", "err", err,
+		"hint", "restart the sidecar, which then starts with an empty --data-dir")
 }
 
 // applyEffects queues the effects of a Step and starts a read barrier if its replies need one. call is 0 for a Tick.
