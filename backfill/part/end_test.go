@@ -3,6 +3,8 @@ package part
 import (
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 var (
@@ -56,19 +58,51 @@ func TestJobIsDoneAfterItsExitAndACheckOfTheTopics(t *testing.T) {
 
 // A shell exits with 0 after a crash in './app | tee log'.
 func TestExitZeroDoesNotFinishAJobThatHasNotLeft(t *testing.T) {
-	for name, beforeExit := range map[string]func(*harness){
-		"at once":           func(*harness) {},
-		"after its session": func(h *harness) { h.described.Members = nil; h.pass(0) },
+	for want, beforeExit := range map[string]func(*harness){
+		"did not leave its group": func(*harness) {},
+		"timed out":               func(h *harness) { h.described.Members = nil; h.pass(0) },
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(want, func(t *testing.T) {
 			h := child(t, 0, 10, usual)
 			h.fetch(0, 1<<20)
 			h.commit(10)
 			beforeExit(h)
 			h.Exited(h.now, finished)
 			h.pass(time.Second)
-			h.expectPhase(Failed)
+			h.expectFailure(Interrupted, want)
 		})
+	}
+}
+
+func TestJobIsDoneOnlyIfEachOfItsConsumersHasLeft(t *testing.T) {
+	leave := func(h *harness, member string) {
+		h.send(&kmsg.LeaveGroupRequest{Group: "g", MemberID: member})
+
+		// The next snapshot can be from before the coordinator has executed the request.
+		h.pass(0)
+	}
+	for _, isSecondClosed := range []bool{true, false} {
+		h := child(t, 0, 10, usual)
+		second := h.described.Members[0]
+		second.ID = "b"
+		h.described.Members = append(h.described.Members, second)
+		h.fetch(0, 1<<20)
+		h.commit(10)
+
+		leave(h, "a")
+		if isSecondClosed {
+			leave(h, "b")
+		}
+		h.described.Members = nil
+		h.pass(time.Minute)
+		h.Exited(h.now, finished)
+		h.pass(time.Second)
+
+		if isSecondClosed {
+			h.expectPhase(Done)
+		} else {
+			h.expectFailure(Interrupted, "timed out")
+		}
 	}
 }
 

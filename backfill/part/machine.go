@@ -115,6 +115,7 @@ type Machine struct {
 	connections    int
 	disconnectedAt time.Time       // when a connection last closed
 	holders        map[string]bool // the members that have had a partition of the part, by id
+	leavers        map[string]bool // the holders that have asked to leave, while snapshots still have them
 	otherGroups    map[string]bool
 	sawConnection  bool
 	sawSASL        bool
@@ -136,6 +137,7 @@ func New(task Task, options Options, decoder *batch.Decoder) *Machine {
 		limiter:     limiter{rate: options.Rate},
 		phase:       Joining,
 		holders:     map[string]bool{},
+		leavers:     map[string]bool{},
 		otherGroups: map[string]bool{},
 	}
 	for name, id := range task.FileTopics {

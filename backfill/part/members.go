@@ -1,6 +1,7 @@
 package part
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -15,17 +16,19 @@ func (m *Machine) observeMembers(described *group.Description) {
 	present := map[string]bool{}
 	for _, member := range described.Members {
 		present[member.ID] = true
-		if slices.ContainsFunc(member.Partitions, m.overlapsPart) {
+		if slices.ContainsFunc(member.Partitions, m.overlapsPart) && !m.leavers[member.ID] {
 			m.holders[member.ID] = true
 		}
 	}
+	maps.DeleteFunc(m.leavers, func(id string, _ bool) bool { return !present[id] })
 
+	awaitsExit := m.phase == Leaving && m.exit == nil
 	for id := range m.holders {
 		if present[id] {
 			continue
 		}
 		delete(m.holders, id)
-		if m.dependsOnMembers() {
+		if m.dependsOnMembers() || awaitsExit {
 			// It may have crashed, however the rest of the application ends.
 			m.isInDoubt = true
 			m.failHere(Interrupted, "a consumer timed out or was replaced, with %s", m.describePosition())
@@ -47,6 +50,7 @@ func (m *Machine) overlapsPart(assigned group.TopicPartitions) bool {
 func (m *Machine) noteLeave(now time.Time, id, member string) {
 	if id == m.task.Group && m.holders[member] {
 		delete(m.holders, member)
+		m.leavers[member] = true
 		m.sawLeave = true
 		m.loseMember(now, "a consumer left the group")
 	}

@@ -71,6 +71,8 @@ func (m *Machine) Admit(now time.Time, key kmsg.Key, req kmsg.Request) (pauseGro
 		}
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		if req.MemberEpoch == 0 {
+			// A KIP-848 consumer keeps its id when it joins again.
+			delete(m.leavers, req.MemberID)
 			return m.noteJoin(req.Group), true
 		}
 		if req.MemberEpoch < 0 {

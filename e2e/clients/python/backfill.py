@@ -70,13 +70,11 @@ while True:
     if habit == "renews-idle-consumer" and count % 500 == 499:
         idle = Consumer({**brokers, "group.id": group})
         idle.subscribe([os.environ["RETRY_TOPIC"]])
-        until = time.monotonic() + 8
-        while time.monotonic() < until:
+        while not idle.memberid():
             idle.poll(0.1)
             for record in consumer.consume(1, 0.1):
                 process(record)
-        if idle.memberid():
-            print("the idle consumer has joined", flush=True)
+        print("the idle consumer has joined", flush=True)
         idle.close()
         habit = "plain"
 
