@@ -3,6 +3,7 @@ package part
 import (
 	"cmp"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
@@ -16,9 +17,14 @@ const none = -1
 // hole is a run of offsets without a record for the application. to is the first offset after it.
 type hole struct{ from, to int64 }
 
-// cursor is the progress in one range.
+// cursor is the progress in one partition. By key, an offset counts as delivered once it has been scanned, and the records
+// are only those of the part.
 type cursor struct {
 	rangefile.Range
+	// pieces are the file's offsets within Range. Only a part by key can have several.
+	pieces rangefile.Ranges
+	// origin is the group's offset before the application commits.
+	origin int64
 
 	// limit is where deliveries end: at Stop, or one before while the last offset is held back (holdBackEnd).
 	limit         int64
@@ -32,7 +38,7 @@ type cursor struct {
 	// hole follows the last record in the latest response.
 	hole hole
 
-	lastFetch  int64 // the offset in the latest Fetch
+	lastFetch  int64 // the offset in the latest Fetch, or none
 	lastCommit int64 // the offset in the latest OffsetCommit, which may have been rejected; or none
 	committed  int64 // the application's committed offset, or none
 
@@ -45,13 +51,16 @@ type cursor struct {
 	fetchError      error
 }
 
-func newCursor(r rangefile.Range) *cursor {
+func newCursor(pieces rangefile.Ranges, origin int64) *cursor {
+	r := pieces.Spans()[0]
 	return &cursor{
 		Range:      r,
+		pieces:     pieces,
+		origin:     origin,
 		limit:      r.Stop,
 		next:       r.Start,
 		lastRecord: none,
-		lastFetch:  r.Start,
+		lastFetch:  none,
 		lastCommit: none,
 		committed:  none,
 		settled:    r.Start,
@@ -61,6 +70,31 @@ func newCursor(r rangefile.Range) *cursor {
 }
 
 func (c *cursor) name() string { return phrase.Partition(c.Topic, c.Partition) }
+
+// skipGap moves an offset that is before a piece, and in no other, to the start of that piece.
+func (c *cursor) skipGap(offset int64) int64 {
+	i := sort.Search(len(c.pieces), func(i int) bool { return c.pieces[i].Stop > offset })
+	if i == len(c.pieces) {
+		return offset
+	}
+	return max(offset, c.pieces[i].Start)
+}
+
+// before returns the file's offsets that are lower than some offset.
+func (c *cursor) before(offset int64) rangefile.Ranges {
+	rest := c.Range
+	rest.Start = offset
+	return c.pieces.Subtract(rangefile.Ranges{rest})
+}
+
+// countBefore returns the size of before(offset).
+func (c *cursor) countBefore(offset int64) (count int64) {
+	for _, piece := range c.pieces {
+		piece.Stop = min(piece.Stop, offset)
+		count += piece.Count()
+	}
+	return count
+}
 
 // skipHoles moves a fetch past delivered batches that have no more records for it. kafka-go asks again for a batch whose
 // end compaction has removed, and might get only that batch forever.

@@ -41,6 +41,10 @@ func (m *Machine) awaitEnd(now time.Time, described *group.Description) {
 	if now.Before(m.waitUntil) || slices.ContainsFunc(described.Members, isSilent) || m.verifiedAt.Before(m.finishedAt) {
 		return
 	}
+	isLastCheck := m.watchesProduction() && !m.task.SeesExit
+	if isLastCheck && m.verifiedAt.Before(m.waitUntil) {
+		return
+	}
 
 	unfinished := m.firstUnfinished()
 	switch {
@@ -55,7 +59,7 @@ func (m *Machine) awaitEnd(now time.Time, described *group.Description) {
 	}
 }
 
-// awaitExit finishes the part of an application that has ended by itself.
+// awaitExit finishes a part once its application has ended, and the upstream cluster has been checked after that.
 func (m *Machine) awaitExit() {
 	if m.exit != nil && !m.verifiedAt.Before(m.finishedAt) {
 		m.phase = Done
@@ -69,6 +73,9 @@ func (m *Machine) Exited(now time.Time, exit Exit) {
 
 	switch {
 	case m.phase.IsFinal():
+	case m.phase == Stopping && m.hasEndedCleanly() && m.watchesProduction():
+		// Production must also have stood still while the application stored its last work.
+		m.finish(now, Leaving)
 	case m.phase == Stopping && m.hasEndedCleanly():
 		m.phase = Done
 	case m.phase == Stopping:
@@ -131,10 +138,7 @@ func (m *Machine) settled() (ranges rangefile.Ranges) {
 		return nil
 	}
 	for _, c := range m.cursors {
-		if r := c.Range; c.settled > r.Start {
-			r.Stop = c.settled
-			ranges = append(ranges, r)
-		}
+		ranges = append(ranges, c.before(c.settled)...)
 	}
 	return ranges
 }

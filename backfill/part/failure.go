@@ -26,6 +26,7 @@ const (
 	Unsupported Cause = "unsupported" // the application does something that could harm production
 	Skipped     Cause = "skipped"     // the application has chosen its own position
 	BadRange    Cause = "bad_range"   // the file does not match the upstream cluster
+	Unordered   Cause = "unordered"   // production does not stand still for a backfill by key
 )
 
 // Failure is the reason why a part is not done.
@@ -96,6 +97,9 @@ func (m *Machine) explainNoJoin() string {
 
 // explainStall returns what the part is waiting for.
 func (m *Machine) explainStall() string {
+	if m.awaitsCheck(m.observedAt) {
+		return "the upstream cluster does not show whether production stands still; is its coordinator down?"
+	}
 	if unfinished := m.firstUnfinished(); unfinished != nil {
 		return unfinished.explainStall()
 	}

@@ -24,11 +24,18 @@ const (
 // Fetch is a Fetch request that awaits its response.
 type Fetch struct {
 	sentAt   time.Time
-	offsets  map[*cursor]int64 // of the part's partitions that the broker was asked for
-	withheld []emptyPartition  // those of the file's topics that it was not asked for
-	readsOn  bool              // the response may have records past the stop
-	room     int64             // how many more of the part's records fit into the response
+	offsets  map[*cursor]position // of the part's partitions that the broker was asked for
+	withheld []emptyPartition     // those of the file's topics that it was not asked for
+	readsOn  bool                 // the response may have records past the stop
+	room     int64                // how many more of the part's records fit into the response
+
+	// By key: the size of the records in the response, and whether it has ruled out any offsets.
+	keyBytes   int
+	hasScanned bool
 }
+
+// position is the offset that a client has asked for, and the one that the broker gets in its place.
+type position struct{ asked, sent int64 }
 
 // emptyPartition is what a response says about a partition whose records are withheld.
 type emptyPartition struct {
@@ -43,7 +50,7 @@ type emptyPartition struct {
 func (m *Machine) Fetch(now time.Time, req *kmsg.FetchRequest) *Fetch {
 	m.sawFetch = true
 	fetch := &Fetch{
-		sentAt: now, offsets: map[*cursor]int64{}, readsOn: m.readsOn(now), room: m.limiter.responseRecords(now),
+		sentAt: now, offsets: map[*cursor]position{}, readsOn: m.readsOn(now), room: m.limiter.responseRecords(now),
 	}
 	if fetch.readsOn {
 		fetch.room = m.extras.responseRecords()
@@ -89,14 +96,14 @@ func (m *Machine) filterTopic(fetch *Fetch, t *kmsg.FetchRequestTopic) {
 		}
 
 		m.checkPosition(c, p.FetchOffset)
-		p.FetchOffset = c.skipHoles(p.FetchOffset)
+		p.FetchOffset = c.skipHoles(c.skipGap(p.FetchOffset))
 		if m.withholds(fetch, c, p.FetchOffset) {
 			empty.end = c.end
 			empty.lastStable = c.lastStable
 			fetch.withheld = append(fetch.withheld, empty)
 			continue
 		}
-		fetch.offsets[c] = p.FetchOffset
+		fetch.offsets[c] = position{asked: empty.offset, sent: p.FetchOffset}
 		asked = append(asked, p)
 	}
 	t.Partitions = asked
@@ -104,14 +111,19 @@ func (m *Machine) filterTopic(fetch *Fetch, t *kmsg.FetchRequestTopic) {
 
 // checkPosition fails the part if a fetch is outside of what has been delivered.
 func (m *Machine) checkPosition(c *cursor, offset int64) {
+	isFirst := c.lastFetch == none
 	isRepeat := offset == c.lastFetch
 	c.lastFetch = offset
 
 	switch {
+	case m.task.IsByKey() && isFirst && offset != c.origin:
+		m.failf(Skipped, "the application first fetched %s at offset %d instead of its group's offset %d: it seeks by "+
+			"itself, or the records have expired. An application that keeps its own position cannot be backfilled by key",
+			c.name(), offset, c.origin)
 	case offset > c.next:
 		m.failf(Skipped, "the application skipped from offset %d to %d of %s: "+
 			"it seeks by itself, or the records have expired", c.next, offset, c.name())
-	case offset < c.Start:
+	case offset < c.origin:
 		m.failf(Skipped, "the application fetched %s at offset %d, but its range starts at %d: "+
 			"an application that seeks by itself cannot be backfilled", c.name(), offset, c.Start)
 	case !isRepeat && offset <= c.lastRecord && offset > max(c.Start, c.lastCommit):
@@ -122,7 +134,7 @@ func (m *Machine) checkPosition(c *cursor, offset int64) {
 
 // withholds reports whether a fetch at this offset gets no records for now.
 func (m *Machine) withholds(fetch *Fetch, c *cursor, offset int64) bool {
-	if !m.sawJoin || m.phase.IsFinal() || m.limiter.debt(fetch.sentAt) > 0 {
+	if !m.sawJoin || m.phase.IsFinal() || m.limiter.debt(fetch.sentAt) > 0 || m.awaitsCheck(fetch.sentAt) {
 		return true
 	}
 	hasEverything := c.isDelivered && offset >= min(c.next, c.limit)
@@ -156,9 +168,12 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			c := m.cursorOf(t.Topic, t.TopicID, p.Partition)
-			if offset, wasAsked := fetch.offsets[c]; wasAsked {
-				m.checkLog(c, offset, p)
-				m.deliverPartition(now, fetch, c, offset, p)
+			if at, wasAsked := fetch.offsets[c]; wasAsked {
+				m.checkLog(c, at.sent, p)
+				m.deliverPartition(now, fetch, c, at.sent, p)
+				if m.task.IsByKey() && len(p.RecordBatches) == 0 {
+					hideLogEnd(resp, p, at.asked)
+				}
 			}
 			if m.phase.IsFinal() {
 				p.RecordBatches = []byte{}
@@ -171,7 +186,7 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 	}
 
 	isFiltered := len(fetch.offsets) > 0 || len(fetch.withheld) > 0 || m.phase.IsFinal()
-	if size > 0 || !isFiltered {
+	if size > 0 || fetch.hasScanned || !isFiltered {
 		return 0
 	}
 	if debt := m.limiter.debt(fetch.sentAt); debt > 0 {
@@ -192,9 +207,7 @@ func (m *Machine) checkLog(c *cursor, offset int64, p *kmsg.FetchResponseTopicPa
 	}
 }
 
-// deliverPartition drops the records that are after the range or do not fit, and records the delivery of the others. It
-// also drops partial and empty batches at the end: kafka-go reads records from the former, and loses its position in the
-// latter.
+// deliverPartition leaves the records in a partition of a response that the application gets, and records their delivery.
 func (m *Machine) deliverPartition(
 	now time.Time, fetch *Fetch, c *cursor, offset int64, p *kmsg.FetchResponseTopicPartition,
 ) {
@@ -208,6 +221,18 @@ func (m *Machine) deliverPartition(
 		c.hole = hole{offset, offset}
 	}
 
+	if m.task.IsByKey() {
+		m.deliverKeys(now, fetch, c, offset, p)
+	} else {
+		m.deliverOffsets(now, fetch, c, offset, p)
+	}
+}
+
+// deliverOffsets drops the records that are after the range or do not fit. It also drops partial and empty batches at the
+// end: kafka-go reads records from the former, and loses its position in the latter.
+func (m *Machine) deliverOffsets(
+	now time.Time, fetch *Fetch, c *cursor, offset int64, p *kmsg.FetchResponseTopicPartition,
+) {
 	size := 0
 	kept := 0
 	var final []byte
@@ -316,11 +341,15 @@ func (m *Machine) deliverBatch(now time.Time, fetch *Fetch, c *cursor, b batch.B
 func (m *Machine) chargeBatch(now time.Time, fetch *Fetch, b batch.Batch, first int64) {
 	records := recordsIn(b, first, math.MaxInt64)
 	fetch.room -= records
+	m.limiter.recordBytes = int64(len(b.Bytes()))/max(1, records, b.Count()) + 1
+	m.charge(now, fetch, records)
+}
+
+// charge counts delivered records against the rate.
+func (m *Machine) charge(now time.Time, fetch *Fetch, records int64) {
 	if fetch.readsOn {
 		m.extras.charge(now, records)
 	}
-	m.limiter.recordBytes = int64(len(b.Bytes()))/max(1, records, b.Count()) + 1
-
 	cost := m.limiter.charge(now, records)
 	if cost > maxQuietBurst {
 		m.warn("the producer's batches are large for --rate: hundreds of records can arrive at once, " +
@@ -345,10 +374,15 @@ func (e emptyPartition) addTo(resp *kmsg.FetchResponse) {
 	p.Partition = e.partition
 	p.HighWatermark = e.end
 	p.LastStableOffset = e.lastStable
-	if quirks.ExpectsRecordsBeforeEnd(resp) {
-		p.HighWatermark = e.offset
-		p.LastStableOffset = e.offset
-	}
+	hideLogEnd(resp, &p, e.offset)
 	p.RecordBatches = []byte{}
 	resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)
+}
+
+// hideLogEnd lets the log of a partition without records end at the offset in the request, if the client needs that.
+func hideLogEnd(resp *kmsg.FetchResponse, p *kmsg.FetchResponseTopicPartition, offset int64) {
+	if quirks.ExpectsRecordsBeforeEnd(resp) {
+		p.HighWatermark = offset
+		p.LastStableOffset = offset
+	}
 }

@@ -240,7 +240,7 @@ func TestReadingPastTheStopWaitsForTheWholePartAndIsPaced(t *testing.T) {
 	options.ReadPastStop = true
 	h := joined(t, 0, 10, options)
 	h.log = [][]byte{encode(0, 0, 999, span(0, 1000)...)}
-	other := newCursor(rangefile.Range{Topic: "t", Partition: 1, Stop: 5})
+	other := newCursor(rangefile.Ranges{{Topic: "t", Partition: 1, Stop: 5}}, 0)
 	h.cursors = append(h.cursors, other)
 
 	h.expectFetch(0, span(0, 10)...)

@@ -41,14 +41,20 @@ var usual = Options{FinalWait: 30 * time.Second, JoinTimeout: time.Minute, Stall
 
 // newHarness has a log of the offsets 0 to 39 in batches of ten. The application has not joined yet.
 func newHarness(t *testing.T, start, stop int64, options Options) *harness {
-	client, err := kgo.NewClient()
+	ranges := rangefile.Ranges{{Topic: "t", TopicID: topicID, Start: start, Stop: stop}}
+	return harnessFor(t, Task{Ranges: ranges}, options)
+}
+
+func harnessFor(t *testing.T, task Task, options Options) *harness {
+	client, err := kgo.NewClient(kgo.MaxDecompressBatchBytes(32 << 20))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
 
-	ranges := rangefile.Ranges{{Topic: "t", TopicID: topicID, Start: start, Stop: stop}}
-	task := Task{Group: "g", Ranges: ranges, FileTopics: map[string]rangefile.TopicID{"other": {2}}}
+	task.Group = "g"
+	task.FileTopics = map[string]rangefile.TopicID{"other": {2}}
+	start := task.Origins()[group.Partition{Topic: "t"}]
 	h := &harness{T: t, Machine: New(task, options, batch.NewDecoder(client)), now: time.Unix(1e9, 0), version: 15}
 	h.end = 1000
 	h.described = group.Description{State: "Stable", Offsets: []group.OffsetDescription{{Topic: "t", Offset: start}}}
@@ -91,13 +97,18 @@ const (
 
 // encode returns a batch that covers the offsets from first to last, and has records at some of them.
 func encode(attributes int16, first, last int64, offsets ...int64) []byte {
+	// The key is that of an abort marker.
+	return encodeWith(func(int64) kmsg.Record { return kmsg.Record{Key: make([]byte, 4)} }, attributes, first, last, offsets...)
+}
+
+func encodeWith(content func(offset int64) kmsg.Record, attributes int16, first, last int64, offsets ...int64) []byte {
 	b := kmsg.RecordBatch{
 		FirstOffset: first, Magic: 2, Attributes: attributes,
 		LastOffsetDelta: int32(last - first), NumRecords: int32(len(offsets)),
 	}
 	for _, offset := range offsets {
-		// The key is that of an abort marker.
-		r := kmsg.Record{OffsetDelta: int32(offset - first), Key: make([]byte, 4)}
+		r := content(offset)
+		r.OffsetDelta = int32(offset - first)
 		r.Length = int32(len(r.AppendTo(nil)) - 1)
 		b.Records = r.AppendTo(b.Records)
 	}

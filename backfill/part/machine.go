@@ -37,8 +37,13 @@ type Options struct {
 // Task is what a worker has been asked to do.
 type Task struct {
 	Group string
-	// Ranges has at most one range per partition. They must have the topics' ids, if the brokers do.
+	// Ranges has at most one range per partition, except by key. They must have the topics' ids, if the brokers do.
 	Ranges rangefile.Ranges
+	// Share is zero unless the backfill is by key. LogStarts then has the first offset of each partition's log.
+	Share     Share
+	LogStarts map[group.Partition]int64
+	// AssumesPaused means that nobody checks whether production stands still.
+	AssumesPaused bool
 	// FileTopics has the ids of the range file's topics, by name. It need not have those of Ranges.
 	FileTopics map[string]rangefile.TopicID
 	// SeesExit means that the application is the worker's child, so that [Machine.Exited] is called.
@@ -57,7 +62,7 @@ const (
 	Revoking Phase = "revoking" // the caller pauses the whole group, and some member may still have a partition
 	Waiting  Phase = "waiting"  // the application gets time for the work that it has committed in advance
 	Stopping Phase = "stopping" // the caller stops the application, which must end cleanly
-	Leaving  Phase = "leaving"  // a member has left after the last commit, so the application must exit by itself
+	Leaving  Phase = "leaving"  // after the last commit, the application has exited, or must do so as a member has left
 	Done     Phase = "done"
 	Failed   Phase = "failed"
 )
@@ -101,7 +106,8 @@ type Machine struct {
 	finishedAt time.Time // when Revoking began
 	waitUntil  time.Time // when the final wait ends
 	progressAt time.Time // when the stall timeout starts, which is ahead during a wait of our own
-	verifiedAt time.Time // when the topics last had their ids
+	verifiedAt time.Time // when the topics last had their ids and, by key, production stood still
+	observedAt time.Time // the time of the latest snapshot
 	sawStall   bool
 	sawOutage  bool
 	// isLastChance means that Revoking began because of a stall, in the hope of a commit.
@@ -144,12 +150,14 @@ func New(task Task, options Options, decoder *batch.Decoder) *Machine {
 		m.topicNames[id] = name
 		m.fileTopics[name] = true
 	}
-	for _, r := range task.Ranges {
-		c := newCursor(r)
+	origins := task.Origins()
+	for _, pieces := range task.Ranges.ByPartition() {
+		partition := group.Partition{Topic: pieces[0].Topic, Index: pieces[0].Partition}
+		c := newCursor(pieces, origins[partition])
 		m.cursors = append(m.cursors, c)
-		m.byPartition[group.Partition{Topic: r.Topic, Index: r.Partition}] = c
-		m.topicNames[r.TopicID] = r.Topic
-		m.fileTopics[r.Topic] = true
+		m.byPartition[partition] = c
+		m.topicNames[c.TopicID] = c.Topic
+		m.fileTopics[c.Topic] = true
 	}
 	return m
 }
@@ -170,9 +178,9 @@ func (m *Machine) Progress() Progress {
 			committed = c.Stop
 		}
 
-		p.Total += c.Count()
-		p.Delivered += delivered - c.Start
-		p.Committed += committed - c.Start
+		p.Total += c.countBefore(c.Stop)
+		p.Delivered += c.countBefore(delivered)
+		p.Committed += c.countBefore(committed)
 	}
 	return p
 }
@@ -240,12 +248,13 @@ func (m *Machine) describePosition() string {
 	return "everything committed but perhaps not processed"
 }
 
-// TopicsChecked records the result of a check of the topics' ids that began at the given time. Only a *Failure with
-// missing ranges is believed: a broker that is starting can deny that a topic exists.
+// TopicsChecked records the result of a check that began at the given time. It covers the topics' ids and, by key, that
+// production stands still. A *Failure is believed only if it has missing ranges or the cause Unordered: a broker that is
+// starting can deny that a topic exists.
 func (m *Machine) TopicsChecked(began time.Time, err error) {
 	failure, isFailure := errors.AsType[*Failure](err)
 	switch {
-	case isFailure && len(failure.Missing) > 0:
+	case isFailure && (len(failure.Missing) > 0 || failure.Cause == Unordered):
 		m.Fail(failure)
 	case err != nil:
 		m.sawOutage = true
@@ -256,6 +265,7 @@ func (m *Machine) TopicsChecked(began time.Time, err error) {
 
 // Observe advances the part by at most one phase, given a snapshot of its group. It must be called regularly.
 func (m *Machine) Observe(now time.Time, described *group.Description) {
+	m.observedAt = now
 	m.observeOffsets(now, described)
 	m.observeMembers(described)
 	if m.connections == 0 && now.Sub(m.disconnectedAt) >= maxDisconnection {

@@ -20,7 +20,7 @@ const (
 type limiter struct {
 	rate        int // records per second; 0 means no limit
 	paidAt      time.Time
-	recordBytes int64 // the average in the latest batch
+	recordBytes int64 // fetched for each delivered record, in the latest batch or scan
 
 	// The records that were delivered in the second from secondAt on, and in the one before.
 	secondAt               time.Time

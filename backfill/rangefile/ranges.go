@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/base64"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -68,6 +69,38 @@ func (rs Ranges) Topics() (names []string) {
 // OfTopics returns the offsets in some topics.
 func (rs Ranges) OfTopics(names ...string) Ranges {
 	return slices.DeleteFunc(rs.normalized(), func(r Range) bool { return !slices.Contains(names, r.Topic) })
+}
+
+// ByPartition returns the ranges of each partition.
+func (rs Ranges) ByPartition() (partitions []Ranges) {
+	for rest := rs.normalized(); len(rest) > 0; {
+		end := 1
+		for end < len(rest) && compareLogs(rest[0], rest[end]) == 0 {
+			end++
+		}
+		partitions = append(partitions, rest[:end:end])
+		rest = rest[end:]
+	}
+	return partitions
+}
+
+// Spans returns one range for each partition, from its first offset to its last.
+func (rs Ranges) Spans() (spans Ranges) {
+	for _, pieces := range rs.ByPartition() {
+		span := pieces[0]
+		span.Stop = pieces[len(pieces)-1].Stop
+		spans = append(spans, span)
+	}
+	return spans
+}
+
+// From returns the offsets of rs that are at or after the first one that other has in their partition.
+func (rs Ranges) From(other Ranges) Ranges {
+	tails := other.Spans()
+	for i := range tails {
+		tails[i].Stop = math.MaxInt64
+	}
+	return rs.Intersect(tails)
 }
 
 // Intersect returns the offsets that are in both rs and other.
@@ -147,15 +180,10 @@ func (rs Ranges) Split(n int) (parts []Ranges) {
 // several ranges. As with Split, the result must stay the same in every version.
 func (rs Ranges) Slice(n int) []Ranges {
 	var all Ranges
-	for rest := rs.normalized(); len(rest) > 0; {
-		end := 1
-		for end < len(rest) && compareLogs(rest[0], rest[end]) == 0 {
-			end++
+	for _, pieces := range rs.ByPartition() {
+		for i, count := range pieces.sliceCounts(n) {
+			all = append(all, slices.Concat(pieces[i:i+1].Split(count)...)...)
 		}
-		for i, count := range rest[:end].sliceCounts(n) {
-			all = append(all, slices.Concat(rest[i:i+1].Split(count)...)...)
-		}
-		rest = rest[end:]
 	}
 	return all.layers()
 }

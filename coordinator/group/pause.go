@@ -103,6 +103,10 @@ func (c *control) keepsPaused(member string) bool {
 // lacks "cooperative", a pause may be reported as complete just before the members have revoked the partitions.
 func IsCooperative(assignor string) bool { return strings.Contains(assignor, "cooperative") }
 
+// PauseCopyPartition is where an upstream group keeps the result of ExportPauses: as the metadata of the offset -1, which
+// means no offset to every other reader. One fetch then returns both the group's offsets and its pauses.
+var PauseCopyPartition = Partition{Topic: OffsetsTopic}
+
 // ExportPauses returns a group's pauses as JSON, or "" if it has none.
 func (s *State) ExportPauses(id string) string {
 	c := s.controls[id]

@@ -11,13 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// pausePartition is where an upstream group keeps the copy of its pauses: as the metadata of the offset -1, which means
-// no offset to every other reader. One fetch then returns both the group's offsets and its pauses.
-var pausePartition = group.Partition{Topic: group.OffsetsTopic}
-
 // extractPauses moves the copy of a group's pauses from r.Offsets to r.Pauses.
 func extractPauses(r *ownership.Result) {
-	i := slices.IndexFunc(r.Offsets, func(o group.Offset) bool { return o.Partition == pausePartition })
+	i := slices.IndexFunc(r.Offsets, func(o group.Offset) bool { return o.Partition == group.PauseCopyPartition })
 	if i < 0 {
 		return
 	}
@@ -35,10 +31,10 @@ func extractPauses(r *ownership.Result) {
 // writePauses writes the copy of a group's pauses, and deletes it if it is empty. A rejection that concerns only the
 // copy is r.ConfigErr, and does not fail the action.
 func (m *Mirror) writePauses(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
-	offset := group.Offset{Partition: pausePartition, Offset: -1, LeaderEpoch: -1, Metadata: a.Pauses}
+	offset := group.Offset{Partition: group.PauseCopyPartition, Offset: -1, LeaderEpoch: -1, Metadata: a.Pauses}
 	codes, err := m.commit(ctx, a.Group, a.Claim, []group.Offset{offset})
 	if err == nil {
-		err = kerr.ErrorForCode(codes[pausePartition])
+		err = kerr.ErrorForCode(codes[group.PauseCopyPartition])
 	}
 	if rejection := rejectionOfPauses(err); rejection != nil {
 		r.ConfigErr = rejection
@@ -48,7 +44,7 @@ func (m *Mirror) writePauses(ctx context.Context, a *ownership.Action, r *owners
 		return err
 	}
 
-	err = m.deleteOffsets(ctx, &ownership.Action{Group: a.Group, Partitions: []group.Partition{pausePartition}}, r)
+	err = m.deleteOffsets(ctx, &ownership.Action{Group: a.Group, Partitions: []group.Partition{group.PauseCopyPartition}}, r)
 	if r.NotDeleted {
 		r.ConfigErr = ownership.ErrPauseOffsetKept
 	}
