@@ -26,7 +26,7 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.IntFlag{Name: "workers", Value: 1, Usage: "run `N` copies of the command at a time"},
 		&cli.IntFlag{
 			Name: "parts", DefaultText: "--workers",
-			Usage: "split the work into `N` parts, each with a slice of every partition; a crash repeats a part",
+			Usage: "split the work into `N` parts, each with a slice of every partition, or with some keys; a crash repeats a part",
 		},
 		&cli.IntFlag{Name: "retries", Value: 3, Usage: "repeat a failed part up to `N` times"},
 		&cli.StringFlag{Name: "done-file", DefaultText: "FILE.done", Usage: "`PATH` of the list of finished ranges"},
@@ -45,7 +45,8 @@ func Command(p *subcommand.Program) *cli.Command {
 	c.Description = "'groups range' and 'groups seek --save' write range files. Each copy of COMMAND gets the address of a\n" +
 		"private sidecar in KAFKA_BOOTSTRAP_SERVERS, and its number, from 0, in " + workerVariable + ".\n" +
 		"With --execute, exit code 0 means that every record of the file was delivered and committed, and that\n" +
-		"the application then ended cleanly."
+		"the application then ended cleanly. With --by-key, it also means that each key's records were delivered in\n" +
+		"order while the group stood still."
 	return c
 }
 
@@ -61,6 +62,7 @@ type request struct {
 	retries       int
 	options       tuning.Options
 	config        *settings.Config
+	lock          *os.File // of the ledger, while the request is executed
 }
 
 func parseRequest(c *subcommand.Invocation) (r *request, err error) {
@@ -124,14 +126,17 @@ func run(c *subcommand.Invocation) error {
 
 // execute processes the file, and then whatever 'groups seek --save' has added to it in the meantime.
 func execute(c *subcommand.Invocation, r *request, file rangefile.File) error {
-	unlock, err := lockLedger(r.donePath)
-	if err != nil {
+	if err := r.lockLedger(c.Stderr); err != nil {
 		return err
 	}
-	defer unlock()
+	defer r.unlockLedger()
 
 	for {
-		if err := planAndLaunch(c, r, file); err != nil {
+		p, err := planAndLaunch(c, r, file)
+		if err != nil && r.options.ByKey {
+			return withChoices(err, p)
+		}
+		if err != nil {
 			return err
 		}
 
@@ -143,6 +148,7 @@ func execute(c *subcommand.Invocation, r *request, file rangefile.File) error {
 			return fmt.Errorf("all parts are done, but %s is now for group %s", r.path, phrase.Group(current.Group))
 		}
 		if len(current.Ranges.Subtract(file.Ranges)) == 0 {
+			p.printResume(c.Stdout)
 			return nil
 		}
 		fmt.Fprintf(c.Stdout, "\n%s has grown in the meantime.\n", r.path)
@@ -150,17 +156,23 @@ func execute(c *subcommand.Invocation, r *request, file rangefile.File) error {
 	}
 }
 
-func planAndLaunch(c *subcommand.Invocation, r *request, file rangefile.File) error {
+// planAndLaunch returns its plan also with an error, unless it could not make one.
+func planAndLaunch(c *subcommand.Invocation, r *request, file rangefile.File) (*plan, error) {
 	ctx, stop := c.Interruptible()
 	defer stop()
 	p, err := makePlan(ctx, r, file)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	p.print(c.Stdout)
 
 	if len(p.parts) == 0 || len(p.objections) > 0 {
-		return errors.Join(append(p.objections, p.missing.err())...)
+		return p, errors.Join(append(p.objections, p.missing.err())...)
 	}
-	return launch(ctx, c, p)
+	if r.options.ByKey {
+		if err := p.holdProduction(ctx, c.Stderr); err != nil {
+			return p, err
+		}
+	}
+	return p, launch(ctx, c, p)
 }

@@ -56,7 +56,7 @@ type launcher struct {
 	isHalted bool
 
 	doneParts   int
-	doneOffsets int64
+	doneOffsets int64 // summed over the parts
 	pace        pace
 }
 
@@ -72,7 +72,7 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 		plan: p, invocation: c, dir: dir, exits: make(chan *process), strays: make(chan error, 1),
 		running: map[int]*process{}, failures: map[int][]*part.Failure{}, warned: map[string]bool{},
 	}
-	if err := rangefile.Write(l.rangesPath(), rangefile.File{Group: p.group, Ranges: p.file}); err != nil {
+	if err := rangefile.Write(l.rangesPath(), p.rangeFile()); err != nil {
 		return err
 	}
 	for index := range p.parts {
@@ -91,24 +91,35 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 	if err := errors.Join(l.missing.err(), l.unfinished()); err != nil {
 		return err
 	}
+	result := p.describeLimit()
+	if p.options.ByKey {
+		result = p.describeResult() + " " + result
+	}
 	fmt.Fprintf(c.Stdout, "Done: %s delivered and committed in %s. %s\n",
-		offsets(l.doneOffsets), phrase.Duration(time.Since(began)), p.describeLimit())
+		offsets(l.doneOffsets/l.passes()), phrase.Duration(time.Since(began)), result)
 	return nil
+}
+
+// passes returns how many parts have each offset.
+func (l *launcher) passes() int64 {
+	if l.options.ByKey {
+		return int64(len(l.parts))
+	}
+	return 1
 }
 
 // unfinished returns an error if some part has offsets left.
 func (l *launcher) unfinished() error {
 	count := 0
-	var left int64
 	for _, ranges := range l.parts {
 		if len(ranges) > 0 {
 			count++
-			left += ranges.Count()
 		}
 	}
 	if count == 0 {
 		return nil
 	}
+	left := slices.Concat(l.parts...).Count()
 	return fmt.Errorf("%w\nNot done: %d of %s, with %s. The next run continues with those",
 		l.problem, count, phrase.Quantity(len(l.parts), "part"), offsets(left))
 }
@@ -236,13 +247,16 @@ func (l *launcher) finish(p *process) {
 	}
 }
 
-// record durably takes finished offsets out of a part.
+// record takes finished offsets out of a part. The ledger gets those that no other part has left.
 func (l *launcher) record(index int, finished rangefile.Ranges) error {
 	if len(finished) == 0 {
 		return nil
 	}
-	if err := l.ledger.add(finished); err != nil {
-		return err
+	others := slices.Concat(slices.Concat(l.parts[:index]...), slices.Concat(l.parts[index+1:]...))
+	if byAll := finished.Subtract(others); len(byAll) > 0 {
+		if err := l.ledger.add(byAll); err != nil {
+			return err
+		}
 	}
 	l.parts[index] = l.parts[index].Subtract(finished)
 	l.doneOffsets += finished.Count()
@@ -275,6 +289,15 @@ func (l *launcher) missingAfter(failure *part.Failure) rangefile.Ranges {
 // retryOrGiveUp decides what becomes of a part whose attempt has failed.
 func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 	repeated := offsets(max(0, p.status.Delivered-p.status.Settled.Count()))
+	if l.options.ByKey {
+		repeated = "its keys in " + repeated
+	}
+	if failure.Cause == part.Unordered {
+		// Nothing else matters as much. The other workers make the same check, and stop by themselves.
+		l.problem = failure
+		l.isHalted = true
+		return
+	}
 	if len(failure.Missing) > 0 {
 		if missing := l.missingAfter(failure); len(missing) > 0 {
 			l.giveUp(missing, failure.Message)
@@ -308,7 +331,11 @@ func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 	if !hasJoined || failure.Cause == part.Unsupported || failure.Cause == part.Skipped {
 		l.isHalted = true
 	}
-	if hasJoined {
+	switch {
+	case hasJoined && l.options.ByKey:
+		l.logf("Part %d is not done, and the next run will repeat every key from where this part began or settled: %v.",
+			p.index, failure)
+	case hasJoined:
 		l.logf("Part %d is not done, and the next run will repeat %s: %v.", p.index, repeated, failure)
 	}
 }

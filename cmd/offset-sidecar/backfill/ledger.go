@@ -3,13 +3,18 @@ package backfill
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
+
+// lockGrace is how much longer than --max-drain the workers of a killed launcher may take to exit.
+const lockGrace = 5 * time.Second
 
 // ledger is the list of finished ranges, in the format of a range file.
 type ledger struct {
@@ -37,20 +42,42 @@ func (l *ledger) add(finished rangefile.Ranges) error {
 }
 
 // lockLedger keeps a second launcher from doing the same work. It also shows early whether the ledger can be written.
-func lockLedger(path string) (unlock func(), err error) {
-	lock, err := os.Create(path + ".lock")
-	if err != nil {
-		return nil, exit.UsageError(fmt.Errorf("cannot record the finished ranges in %s: %w; "+
-			"choose another path with --done-file", path, errors.Unwrap(err)))
+//
+// By key, the workers and their applications inherit the lock. If their launcher is killed, the next one waits while they
+// stop, because they could otherwise process an old record after it has delivered a newer one.
+func (r *request) lockLedger(log io.Writer) error {
+	var patience time.Duration
+	if r.options.ByKey {
+		patience = r.config.MaxDrain + lockGrace
 	}
 
-	// Any other error means that the file system has no locks.
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+	deadline := time.Now().Add(patience)
+	for attempt := 0; ; attempt++ {
+		lock, err := os.Create(r.donePath + ".lock")
+		if err != nil {
+			return exit.UsageError(fmt.Errorf("cannot record the finished ranges in %s: %w; "+
+				"choose another path with --done-file", r.donePath, errors.Unwrap(err)))
+		}
+
+		// Any other error means that the file system has no locks.
+		if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); !errors.Is(err, syscall.EWOULDBLOCK) {
+			r.lock = lock
+			return nil
+		}
 		_ = lock.Close()
-		return nil, fmt.Errorf("another backfill is already running with %s; wait for it, or stop it", path)
+
+		if !time.Now().Before(deadline) {
+			return fmt.Errorf("another backfill is already running with %s; wait for it, or stop it", r.donePath)
+		}
+		if attempt == 0 {
+			fmt.Fprintf(log, "Waiting up to %v for the processes of another backfill, which have locked %s.\n",
+				patience, lock.Name())
+		}
+		time.Sleep(pollInterval)
 	}
-	return func() {
-		_ = os.Remove(lock.Name())
-		_ = lock.Close()
-	}, nil
+}
+
+func (r *request) unlockLedger() {
+	_ = os.Remove(r.lock.Name())
+	_ = r.lock.Close()
 }

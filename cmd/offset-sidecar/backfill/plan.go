@@ -35,6 +35,10 @@ type plan struct {
 	retention  []string // a sentence for each topic
 	objections []error  // why it must not run
 	overruled  []error  // the objections that a flag has lifted
+
+	// Only by key.
+	sample    *keySample
+	stillness preflight.Stillness
 }
 
 func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, err error) {
@@ -53,6 +57,10 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 	}
 	p.remaining = p.file.Subtract(p.ledger.done)
 	if len(p.remaining) == 0 {
+		if r.options.ByKey {
+			// This only decides whether the last step is still to be printed.
+			p.stillness, _ = preflight.CheckProduction(ctx, k, p.rangeFile())
+		}
 		return p, nil
 	}
 
@@ -66,7 +74,11 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 	if len(p.remaining) == 0 {
 		return nil, p.missing.err()
 	}
-	p.parts = p.remaining.Slice(r.parts)
+	if !r.options.ByKey {
+		p.parts = p.remaining.Slice(r.parts)
+	} else if err := p.splitByKey(ctx, k); err != nil {
+		return nil, err
+	}
 
 	cleanups, err := preflight.ReadCleanups(ctx, k, p.remaining.Topics())
 	if err != nil {
@@ -77,8 +89,14 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 		p.retention = append(p.retention, describeRetention(time.Now(), topic, oldest, cleanups))
 	}
 
-	p.object(cleanups.RefuseCompacted(), r.options.AcceptsCompacted())
-	p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
+	if !r.options.ByKey {
+		p.object(cleanups.RefuseCompacted(), r.options.AcceptsCompacted())
+	}
+
+	// A copy that joins a paused group gets none of the file's partitions. The listener is usually what has paused it.
+	if p.stillness != preflight.Paused {
+		p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
+	}
 	return p, nil
 }
 
@@ -120,7 +138,13 @@ func (p *plan) print(w io.Writer) {
 	workers := min(p.workers, len(p.parts))
 	fmt.Fprintf(w, "Backfill of group %s: %s in %s, with %s.\n\n",
 		phrase.Group(p.group), offsets(left), phrase.Quantity(len(p.parts), "part"), phrase.Quantity(workers, "worker"))
-	p.printParts(w)
+	order := orderIsGivenUp
+	if p.options.ByKey {
+		order = p.describeOrder()
+		p.printKeySplit(w, workers)
+	} else {
+		p.printParts(w)
+	}
 
 	fmt.Fprintf(w, "\n%s\n", strings.Join(p.retention, "\n"))
 	if rate := float64(p.options.Rate) * float64(workers); rate > 0 {
@@ -133,7 +157,7 @@ func (p *plan) print(w io.Writer) {
 	for _, objection := range p.overruled {
 		fmt.Fprintf(w, "Overruled: %v.\n", objection)
 	}
-	fmt.Fprintf(w, cautions, strings.Join(settings.BootstrapEnvVars, ", "), p.describeLimit())
+	fmt.Fprintf(w, cautions, order, strings.Join(settings.BootstrapEnvVars, ", "), p.describeLimit())
 }
 
 // describeLimit returns what a backfill that is done does not promise.
@@ -142,7 +166,10 @@ func (p *plan) describeLimit() string {
 		"--final-wait (%v).", p.options.FinalWait)
 }
 
-const cautions = `Order is given up: an old record can be processed after a newer one with the same key, and some are repeated.
+const orderIsGivenUp = "Order is given up: an old record can be processed after a newer one with the same key, " +
+	"and some are repeated."
+
+const cautions = `%s
 The whole application runs in each worker, with its timers, servers and producers.
 Its TLS and SASL must be off, and it must take its brokers from one of %s.
 Otherwise it joins production's group, where a fixed group.instance.id even ends the real member.

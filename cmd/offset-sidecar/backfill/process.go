@@ -66,6 +66,9 @@ func (l *launcher) startProcess(index, number int) (*process, error) {
 		cmd.Stdout = log
 		cmd.Stderr = log
 	}
+	if l.options.ByKey {
+		cmd.ExtraFiles = []*os.File{l.lock}
+	}
 	// The children of a killed worker may keep the output open.
 	cmd.WaitDelay = 5 * time.Second
 	// Ctrl-C must reach only the launcher, or the workers would seem to fail.
@@ -93,7 +96,9 @@ func (l *launcher) workerArgs(index int, dir string) []string {
 		"--ranges", filepath.Join(dir, partFile), "--index", strconv.Itoa(index), "--state-dir", dir,
 		"--listen", "127.0.0.1:0", "--http", "127.0.0.1:0",
 	}
-	if l.joinedAt.IsZero() {
+	if l.options.ByKey {
+		args = append(args, "--parts", strconv.Itoa(len(l.parts)))
+	} else if l.joinedAt.IsZero() {
 		// Once one copy has subscribed to a topic, another that has not is only slow.
 		args = append(args, "--skip-unread-topics")
 	}

@@ -48,6 +48,8 @@ func (l *launcher) describeProgress(now time.Time) string {
 		committed += p.status.Committed
 		delivered += p.status.Delivered
 	}
+	committed /= l.passes()
+	delivered /= l.passes()
 	rate := l.pace.add(sample{now, committed})
 
 	text := fmt.Sprintf("%s of %s committed (%d%%), %s delivered, %d of %s done",

@@ -70,8 +70,8 @@ func (all Cleanups) RefuseCompacted() error {
 	for _, topic := range slices.Sorted(maps.Keys(all)) {
 		if all[topic].IsCompacted {
 			return badRangef("topic %s is compacted, so its records are probably updates, and an old one could "+
-				"overwrite a newer one; rewind with 'groups undo' instead, or add --allow-compacted (or --force) "+
-				"if order does not matter", topic)
+				"overwrite a newer one; pause the group and add --by-key, which keeps each key in order, or add "+
+				"--allow-compacted (or --force) if order does not matter", topic)
 		}
 	}
 	return nil

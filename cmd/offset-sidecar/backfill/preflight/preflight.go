@@ -1,4 +1,4 @@
-// Package preflight compares ranges with the upstream cluster. It only reads, and touches no group.
+// Package preflight compares ranges with the upstream cluster. It only reads, and changes no group.
 //
 // An error that is a [*part.Failure] means that the ranges cannot be processed. After any other, the cluster may just
 // be unavailable. An [Absent] is in between.

@@ -14,14 +14,24 @@ import (
 // Options are the values of Flags.
 type Options struct {
 	part.Options
-	Force          bool // lifts every guard
+	Force          bool // lifts the guards against compacted topics and listeners
 	AllowCompacted bool
+	ByKey          bool
+	AssumePaused   bool
 }
 
 var defaults = part.Options{FinalWait: 30 * time.Second, JoinTimeout: 90 * time.Second, StallTimeout: 10 * time.Minute}
 
 // Flags are the flags that Parse reads.
 var Flags = []cli.Flag{
+	&cli.BoolFlag{
+		Name:  "by-key",
+		Usage: "split the work by key, which keeps each key in order; the group must be paused or stopped at the file's end",
+	},
+	&cli.BoolFlag{
+		Name:  "assume-paused",
+		Usage: "with --by-key, do not check that the group stands still, as when its offsets are not in Kafka",
+	},
 	&cli.IntFlag{
 		Name: "rate", DefaultText: "no limit",
 		Usage: "limit each worker to `N` records per second",
@@ -69,6 +79,9 @@ func Parse(c *subcommand.Invocation) (Options, error) {
 	if c.Duration("final-wait") < 0 {
 		return Options{}, c.UsageError("--final-wait must not be negative")
 	}
+	if c.Bool("assume-paused") && !c.Bool("by-key") {
+		return Options{}, c.UsageError("--assume-paused needs --by-key")
+	}
 	for _, name := range []string{"join-timeout", "stall-timeout"} {
 		if c.Duration(name) <= 0 {
 			return Options{}, c.UsageError("--" + name + " must be above 0s")
@@ -88,11 +101,13 @@ func Parse(c *subcommand.Invocation) (Options, error) {
 		},
 		Force:          c.Bool("force"),
 		AllowCompacted: c.Bool("allow-compacted"),
+		ByKey:          c.Bool("by-key"),
+		AssumePaused:   c.Bool("assume-paused"),
 	}, nil
 }
 
 // AcceptsCompacted reports whether the guard against compacted topics is lifted.
-func (o Options) AcceptsCompacted() bool { return o.AllowCompacted || o.Force }
+func (o Options) AcceptsCompacted() bool { return o.AllowCompacted || o.Force || o.ByKey }
 
 // Args returns the flags for the options that differ from their defaults.
 func (o Options) Args() (args []string) {
@@ -101,6 +116,8 @@ func (o Options) Args() (args []string) {
 			args = append(args, fmt.Sprintf("--%s=%v", name, value))
 		}
 	}
+	add("by-key", o.ByKey, false)
+	add("assume-paused", o.AssumePaused, false)
 	add("rate", o.Rate, 0)
 	add("final-wait", o.FinalWait, defaults.FinalWait)
 	add("join-timeout", o.JoinTimeout, defaults.JoinTimeout)

@@ -33,6 +33,8 @@ const (
 	clarifyTimeout = 10 * time.Second
 	// maxBatchBytes limits a batch that a worker decodes, after decompression. It holds several copies of that.
 	maxBatchBytes = 16 << 20
+	// maxKeyBatchBytes replaces that by key, where a larger batch cannot be delivered whole, but little of it is copied.
+	maxKeyBatchBytes = 32 << 20
 )
 
 var (
@@ -83,7 +85,7 @@ func run(c *subcommand.Invocation, open Opener) error {
 	}
 
 	// Even a part that has already failed gets its sidecar. Otherwise its pod would never start, and so never end.
-	decoder, err := newDecoder()
+	decoder, err := NewDecoder(a.IsByKey())
 	if err != nil {
 		return err
 	}
@@ -102,9 +104,13 @@ func run(c *subcommand.Invocation, open Opener) error {
 	return nil
 }
 
-// newDecoder returns a decoder with the limit maxBatchBytes. kgo offers such a decompressor only as part of a client.
-func newDecoder() (*batch.Decoder, error) {
-	client, err := kgo.NewClient(kgo.MaxDecompressBatchBytes(maxBatchBytes), kgo.DisableClientMetrics())
+// NewDecoder returns a decoder with a worker's limit. kgo offers such a decompressor only as part of a client.
+func NewDecoder(isByKey bool) (*batch.Decoder, error) {
+	limit := maxBatchBytes
+	if isByKey {
+		limit = maxKeyBatchBytes
+	}
+	client, err := kgo.NewClient(kgo.MaxDecompressBatchBytes(limit), kgo.DisableClientMetrics())
 	if err != nil {
 		return nil, err
 	}
@@ -130,18 +136,23 @@ func (a *attempt) startMachine(ctx context.Context, decoder *batch.Decoder, log 
 	go a.watchTopics(ctx, k)
 }
 
-// watchTopics looks for a recreated topic, which a client that fetches by name would read in place of the old one.
+// watchTopics looks for a recreated topic, which a client that fetches by name would read in place of the old one. By key,
+// it also watches production.
 func (a *attempt) watchTopics(ctx context.Context, k *remote.Kafka) {
 	defer k.Close()
 	for {
+		began := time.Now()
+		_, err := preflight.Identify(ctx, k, a.Ranges)
+		if err == nil {
+			err = a.checkProduction(ctx, k)
+		}
+		a.filter.With(func(m *part.Machine) { m.TopicsChecked(began, err) })
+
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(topicCheckInterval):
 		}
-		began := time.Now()
-		_, err := preflight.Identify(ctx, k, a.Ranges)
-		a.filter.With(func(m *part.Machine) { m.TopicsChecked(began, err) })
 	}
 }
 
@@ -177,16 +188,14 @@ func (a *attempt) prepareGroup(ctx context.Context) error {
 		}
 	}
 
-	starts := map[group.Partition]int64{}
 	pauses := group.Pauses{filter.PauseAll}
-	for _, r := range a.Ranges {
-		starts[group.Partition{Topic: r.Topic, Index: r.Partition}] = r.Start
+	for _, r := range a.Ranges.Spans() {
 		pauses = append(pauses, group.Pause{Topic: r.Topic, Partition: r.Partition, Resumed: true})
 	}
 	if err := groups.AddPauses(a.Group, pauses); err != nil {
 		return err
 	}
-	return groups.StartAt(a.Group, starts)
+	return groups.StartAt(a.Group, a.Origins())
 }
 
 // runWithChild runs the application until the part has a result. The launcher prints the reason for a failure.

@@ -49,7 +49,7 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 
 	return subcommand.CommandGroup("worker", "run one part of a backfill; 'backfill' and 'manifest --backfill' use this",
 		p.NewCommand("check FILE",
-			"check that a part can run; exits with 4 if it never will",
+			"check that a part can run, and with --by-key wait for --final-wait; exits with 4 if it never will",
 			check, partFlags, tuning.Flags, subcommand.Flags("run", SharedSettings...)),
 		p.NewCommand("run FILE [-- COMMAND…]",
 			"run a part's sidecar until SIGTERM; with COMMAND, run that too, until the part ends or stdin closes",
@@ -86,6 +86,7 @@ func SplitArgs(c *subcommand.Invocation) (path string, command []string, err err
 // task is the part that a command line names.
 type task struct {
 	part.Task
+	file    rangefile.File
 	index   int
 	command []string
 	options tuning.Options
@@ -101,7 +102,7 @@ func readTask(c *subcommand.Invocation) (*task, error) {
 	if err != nil {
 		return nil, exit.UsageError(err)
 	}
-	t := &task{index: c.Int("index"), command: command}
+	t := &task{file: file, index: c.Int("index"), command: command}
 	t.Task = part.Task{
 		Group: file.Group, FileTopics: map[string]rangefile.TopicID{},
 		SeesExit: len(command) > 0, SkipsUnreadTopics: c.Bool("skip-unread-topics"),
@@ -112,11 +113,16 @@ func readTask(c *subcommand.Invocation) (*task, error) {
 	for _, r := range file.Ranges {
 		t.FileTopics[r.Topic] = r.TopicID
 	}
-	if t.Ranges, err = choosePart(c, path, file); err != nil {
+	if t.options, err = tuning.Parse(c); err != nil {
 		return nil, err
 	}
 
-	if t.options, err = tuning.Parse(c); err != nil {
+	if t.options.ByKey {
+		err = t.chooseKeys(c)
+	} else {
+		t.Ranges, err = choosePart(c, path, file)
+	}
+	if err != nil {
 		return nil, err
 	}
 	t.config, err = LoadSettings(c)
@@ -168,7 +174,10 @@ func check(c *subcommand.Invocation) error {
 	if failure != nil {
 		return exitError(failure)
 	}
-	k.Close()
+	defer k.Close()
+	if t.IsByKey() {
+		return t.checkByKey(ctx, c.Stdout, k)
+	}
 	for _, r := range t.Ranges {
 		fmt.Fprintf(c.Stdout, "Part %d has %v.\n", t.index, r)
 	}
@@ -240,6 +249,11 @@ func (t *task) preflight(ctx context.Context) (_ *remote.Kafka, err error) {
 	}
 	if err := preflight.CheckOffsets(ctx, k, t.Ranges); err != nil {
 		return nil, err
+	}
+	if t.IsByKey() {
+		if err := t.preflightByKey(ctx, k); err != nil {
+			return nil, err
+		}
 	}
 	return k, nil
 }

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"iter"
 	"maps"
 	"slices"
 	"sync"
@@ -61,36 +62,51 @@ type Tail struct {
 	Denied  bool  // the login may not read the topic, so Records is a guess
 }
 
-// Tails fetches once from partitions of a topic, and asks no more leaders after maxBytes. It returns the partitions that
-// it has read, and their size.
+// Tails is like FetchTails, and returns the partitions that it has read, and their size.
 func (k *Kafka) Tails(ctx context.Context, topic string, from map[int32]int64, maxBytes int) (map[int32]Tail, int) {
-	metadata, err := metadataRequest(topic).RequestWith(ctx, k.Raw)
-	if err != nil {
-		return nil, 0
-	}
-
 	decoder := recordbatch.NewDecoder(k.Raw)
 	tails := map[int32]Tail{}
 	size := 0
-	for node, req := range recordbatch.TailRequests(metadata, from) {
-		if size >= maxBytes {
-			break
+	for p := range k.FetchTails(ctx, topic, from, maxBytes) {
+		size += len(p.RecordBatches)
+		if tail, ok := readTail(decoder, p, from[p.Partition]); ok {
+			tails[p.Partition] = tail
 		}
-		req.MaxBytes = min(req.MaxBytes, int32(maxBytes-size))
-		resp, err := k.Raw.askBroker(ctx, node, req)
+	}
+	return tails, size
+}
+
+// FetchTails fetches once from partitions of a topic, and asks no more leaders after maxBytes. It leaves out the leaders
+// that fail.
+func (k *Kafka) FetchTails(
+	ctx context.Context, topic string, from map[int32]int64, maxBytes int,
+) iter.Seq[*kmsg.FetchResponseTopicPartition] {
+	return func(yield func(*kmsg.FetchResponseTopicPartition) bool) {
+		metadata, err := metadataRequest(topic).RequestWith(ctx, k.Raw)
 		if err != nil {
-			continue
+			return
 		}
-		for _, t := range resp.(*kmsg.FetchResponse).Topics {
-			for _, p := range t.Partitions {
-				size += len(p.RecordBatches)
-				if tail, ok := readTail(decoder, &p, from[p.Partition]); ok {
-					tails[p.Partition] = tail
+
+		size := 0
+		for node, req := range recordbatch.TailRequests(metadata, from) {
+			if size >= maxBytes {
+				break
+			}
+			req.MaxBytes = min(req.MaxBytes, int32(maxBytes-size))
+			resp, err := k.Raw.askBroker(ctx, node, req)
+			if err != nil {
+				continue
+			}
+			for _, t := range resp.(*kmsg.FetchResponse).Topics {
+				for _, p := range t.Partitions {
+					size += len(p.RecordBatches)
+					if !yield(&p) {
+						return
+					}
 				}
 			}
 		}
 	}
-	return tails, size
 }
 
 func readTail(decoder *recordbatch.Decoder, p *kmsg.FetchResponseTopicPartition, from int64) (Tail, bool) {

@@ -1,0 +1,120 @@
+package backfill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/backfill/part"
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// minGain is the speed-up below which a split by key is not worth its traffic.
+const minGain = 1.5
+
+// splitByKey gives every part all that remains, samples it, and checks production.
+func (p *plan) splitByKey(ctx context.Context, k *remote.Kafka) error {
+	// Whatever follows an unfinished offset is processed again, or it would come before an older record.
+	p.remaining = p.file.From(p.remaining)
+	p.ledger.done = p.ledger.done.Subtract(p.remaining)
+	p.parts = slices.Repeat([]rangefile.Ranges{p.remaining}, p.request.parts)
+
+	var err error
+	p.sample, err = sampleKeys(ctx, k, p.remaining, len(p.parts))
+	p.object(err, false)
+
+	p.stillness, err = preflight.CheckProduction(ctx, k, p.rangeFile())
+	if _, isFailure := errors.AsType[*part.Failure](err); !isFailure {
+		return err
+	}
+	if !p.options.AssumePaused {
+		err = fmt.Errorf("%w, so it could process newer records first.\n%s", err, p.describePreparation())
+	}
+	p.object(err, p.options.AssumePaused)
+	return nil
+}
+
+func (p *plan) describePreparation() string {
+	return fmt.Sprintf("A backfill by key needs this order: 'groups pause %s --execute', or stop its consumers if they have "+
+		"no sidecars; then 'groups seek --to latest --save FILE'; then the backfill of that file.\n"+
+		"If the group does stand still at the end of the file, but keeps its offsets out of Kafka, add --assume-paused",
+		phrase.ShellQuote(p.group))
+}
+
+func (p *plan) rangeFile() rangefile.File { return rangefile.File{Group: p.group, Ranges: p.file} }
+
+// printKeySplit prints what a split by key gains and costs.
+func (p *plan) printKeySplit(w io.Writer, workers int) {
+	fmt.Fprintf(w, "Every part reads %v, and delivers only its own keys.\n", p.remaining)
+	s := p.sample
+	if s.records == 0 {
+		fmt.Fprintf(w, "Speed-up: unknown, because a sample has found no records.\n"+
+			"Traffic: the brokers send the backlog %s.\n", times(len(p.parts)))
+		return
+	}
+
+	busiest := s.busiestPart()
+	gain := min(1/busiest, float64(workers))
+	gainOverGroup := gain * s.largestPartition()
+	fmt.Fprintf(w, "In a sample of %s of the records, the busiest part has %.0f%% of the work, and the largest partition %.0f%%.\n",
+		phrase.Thousands(int64(s.records)), 100*busiest, 100*s.largestPartition())
+	fmt.Fprintf(w, "Speed-up: at most %.1f times one consumer, and %.1f times a consumer for each partition. "+
+		"Add --final-wait (%v) before the first part, and after each.\n", gain, gainOverGroup, p.options.FinalWait)
+	fmt.Fprintf(w, "Traffic: the brokers send the backlog %s, which is at least %s MB.\n",
+		times(len(p.parts)), phrase.Thousands(int64(math.Ceil(s.bytes*float64(len(p.parts))/1e6))))
+
+	isSkewed := 1/busiest < float64(workers)/2
+	switch {
+	case gainOverGroup >= minGain:
+	case isSkewed || (gain < minGain && workers > 1):
+		fmt.Fprintln(w, "That gains little, because most records have the same key, or none. "+
+			"If order can be given up, leave out --by-key: the split by offset spreads any records.")
+	default:
+		fmt.Fprintln(w, "That gains little. Raise --workers above the number of partitions.")
+	}
+}
+
+func times(n int) string {
+	if n == 1 {
+		return "once"
+	}
+	return fmt.Sprintf("%d times", n)
+}
+
+// describeOrder returns the conditions of the order that a backfill by key keeps.
+func (p *plan) describeOrder() string {
+	text := "Each key's records in a partition are delivered in order, and a failure repeats some, in order.\n"
+	switch p.stillness {
+	case preflight.Paused:
+		text += "The group is paused, and must stay so. Kafka cannot show that its members have revoked their " +
+			"partitions, so 'groups pause' must have succeeded.\n"
+	case preflight.Stopped:
+		text += "The group has no members, and must not get any until this has succeeded.\n"
+	}
+	if p.options.AssumePaused {
+		text += "With --assume-paused, nothing checks that production stands still.\n"
+	}
+	if len(p.ledger.done) > 0 {
+		text += "If the earlier run was not by key, its keys may have ended with a stale value.\n"
+	}
+	if gaps := p.describeGaps(); gaps != "" {
+		text += gaps + "\n"
+	}
+	return text + tuning.KeyCautions
+}
+
+// describeGaps returns a warning if the file leaves out offsets between two ranges of a partition, or "".
+func (p *plan) describeGaps() string {
+	gaps := p.file.Spans().Subtract(p.file)
+	if len(gaps) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("The file leaves out %v, so the keys of those records may end with a stale value.", gaps)
+}
