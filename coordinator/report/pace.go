@@ -62,7 +62,8 @@ func (r *Report) adviseBackfill(add adviceFunc) {
 	catchesUpSoon := catchUp > 0 && catchUp < minBackfillSeconds
 	if unread >= minBackfillRecords && !catchesUpSoon {
 		add("if the records' order does not matter, the group can read new ones first while extra workers " +
-			"backfill the rest: see docs/guides/backfill.md")
+			"backfill the rest; if each key must stay in order, pause the group and use 'backfill --by-key', " +
+			"which also spreads a hot partition: see docs/guides/backfill.md")
 	}
 }
 

@@ -114,6 +114,15 @@ groups:
           summary: Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in topic {{ $labels.topic }}, and its lag is growing.
           do: "`offset-sidecar groups explain {{ $labels.group }}` shows what it is waiting for, or whether the topic is paused. If that finds no problem, add consumers or make them faster."
 
+      - alert: OffsetSidecarLongPause
+        # The other alerts ignore a paused group, so a pause that was forgotten would be silent.
+        expr: offset_sidecar_group_status == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Group {{ $labels.group }} has been paused, fully or in part, for over an hour.
+          do: "`offset-sidecar groups explain {{ $labels.group }}` shows who paused it. If it waits for `backfill --by-key`, that must succeed before the pause ends, or the group skips records."
+
       - alert: OffsetSidecarGroupDoesNotGetOn
         expr: offset_sidecar_group_status >= 5
         for: 10m

@@ -35,7 +35,18 @@ tests:
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 30m, exp_samples: []}
 
-  - name: every alert fires
+  - name: a pause fires only after an hour
+    interval: 1m
+    input_series:
+      - {series: 'offset_sidecar_group_status{job="a", instance="1", group="paused"}', values: 0x70}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 59m, exp_samples: []}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 61m
+        exp_samples:
+          - {labels: '{alertname="OffsetSidecarLongPause"}', value: 1}
+
+  - name: every other alert fires
     interval: 1m
     input_series:
       - {series: 'offset_sidecar_build_info{job="none", instance="1", version="v1", cluster="c"}', values: 1x30}

@@ -1,13 +1,17 @@
 package groups
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -78,6 +82,56 @@ func (k *kafkaClient) printBackfillCommand(ctx context.Context, c *subcommand.In
 	phrase.Fprintf(out, "To plan their backfill, with the COMMAND that starts the application (see %s):\n"+
 		"  offset-sidecar backfill %s %s --workers 4 -- COMMAND\n",
 		backfillGuide, phrase.ShellQuote(path), k.upstreamFlags(ctx, c))
+}
+
+// stillness returns why the group reads nothing in the partitions of a seek, if it does not.
+func (s *liveSeek) stillness() preflight.Stillness {
+	canBeRead := func(p *partitionSeek) bool {
+		pause := s.state.Control.Pauses.Of(p.id())
+		return pause == nil || !pause.Until.IsZero()
+	}
+	switch {
+	case !slices.ContainsFunc(s.partitions, canBeRead):
+		return preflight.Paused
+	case len(s.state.Members) == 0:
+		return preflight.Stopped
+	}
+	return preflight.Unchecked
+}
+
+// printBackfillByKey prints the command that processes the saved file in order.
+func (s *savedSkips) printBackfillByKey(ctx context.Context, k *kafkaClient) {
+	phrase.Fprintf(s.invocation.Stdout, "The group reads nothing now, so --by-key can keep each key in order. "+
+		"Leave the group as it is until that has succeeded.\n"+
+		"To plan the backfill, with the COMMAND that starts the application (see %s):\n  %s -- COMMAND\n"+
+		"If order does not matter, leave out --by-key. The group can then read new records meanwhile.\n",
+		backfillGuide, s.commandByKey(ctx, k))
+}
+
+func (s *savedSkips) commandByKey(ctx context.Context, k *kafkaClient) string {
+	return fmt.Sprintf("offset-sidecar backfill %s %s --by-key --workers 16",
+		phrase.ShellQuote(s.invocation.String("save")), k.upstreamFlags(ctx, s.invocation))
+}
+
+// printStepsByKey prints all steps of a backfill by key, for a seek that is only planned.
+func (s *savedSkips) printStepsByKey(ctx context.Context, k *kafkaClient) {
+	c := s.invocation
+	id := phrase.ShellQuote(c.Args[0])
+
+	selected, _ := parseSelection(c)
+	seek := "offset-sidecar groups seek " + id + cmp.Or(topicArgs(selected...), " --all-topics") +
+		remote.RepeatFlags(c, "to", "save") + remote.ExecuteFlags(c)
+	steps := []string{seek, s.commandByKey(ctx, k) + " --execute -- COMMAND"}
+
+	if s.stillness == preflight.Stopped {
+		phrase.Fprintf(c.Stdout, "To keep each key in order, leave the consumers stopped until these steps have succeeded:\n")
+	} else {
+		phrase.Fprintf(c.Stdout, "To keep each key in order, pause the group before it moves:\n")
+		flags := remote.RepeatAddress(c) + " --execute"
+		steps = slices.Insert(steps, 0, "offset-sidecar groups pause "+id+flags)
+		steps = append(steps, "offset-sidecar groups resume "+id+flags)
+	}
+	fmt.Fprintf(c.Stdout, "  %s\n\n", phrase.EscapeLines(strings.Join(steps, " &&\n  ")))
 }
 
 // upstreamFlags returns the flags with which a worker reaches the brokers, or a placeholder if they are unknown.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"text/tabwriter"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -81,7 +82,7 @@ func commitPositions(
 	// A seek that is refused skips nothing.
 	isRefused := len(plan.unblocked()) == 0 && len(*skips) > 0
 	if !isRefused {
-		saved, err := kafka.saveSkips(ctx, c, plan.unblocked())
+		saved, err := kafka.saveSkips(ctx, c, plan.unblocked(), preflight.Stopped)
 		if err != nil {
 			return false, err
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -135,6 +136,35 @@ func TestSeekWarnsThatABackfillRefusesACompactedTopic(t *testing.T) {
 			t.Fatal(err)
 		}
 		seek := "seek g --topic t --to 5 --bootstrap " + broker + " --save " + filepath.Join(t.TempDir(), "gap.json")
-		(&liveGroup{t: t}).expect(seek, exit.OK, "topic t is compacted", "--allow-compacted")
+		(&liveGroup{t: t}).expect(seek, exit.OK, "topic t is compacted", "--allow-compacted",
+			"consumers stopped.*\n.*seek g --topic t --to 5 --save .* --execute &&\n.*backfill .* --by-key")
+	})
+}
+
+func TestPlanForACompactedTopicShowsThePauseFirst(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startLiveGroup(t, kgo.DisableAutoCommit())
+		compact := []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}
+		if _, err := kadm.NewClient(cmdtest.Client(t, g.upstream)).AlterTopicConfigs(t.Context(), compact, "t"); err != nil {
+			t.Fatal(err)
+		}
+		g.expect("seek g --topic t --to latest --live --save "+filepath.Join(t.TempDir(), "gap.json"), exit.OK,
+			"pause g --execute &&\n.*seek g --topic t --to latest --save .* --live --execute &&\n"+
+				".*--by-key .*--execute -- COMMAND &&\n.*resume g --execute")
+	})
+}
+
+func TestOnlyAGroupThatStandsStillIsOfferedABackfillByKey(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startLiveGroup(t, kgo.DisableAutoCommit())
+		seek := " --to latest --live --execute --save " + filepath.Join(t.TempDir(), "gap.json")
+		cmdtest.AssertLacks(t, g.expect("seek g --topic t:0"+seek, exit.OK, "backfill .*gap.json"), "--by-key")
+
+		g.expect("pause g --execute", exit.OK)
+		cmdtest.AssertLacks(t, g.expect("explain g", exit.OK, "groups\\s+resume"), "--by-key")
+		cmdtest.AssertLacks(t, g.expect("seek g --topic t:1,2"+seek, exit.OK, "backfill .*gap.json .*--by-key"), "resume")
+		g.expect("explain g", exit.OK, `(?s)--by-key.*succeeded.*groups\s+resume`)
 	})
 }

@@ -73,7 +73,7 @@ func applyLive(
 	}
 
 	// Only 'groups seek' has --save, and it changes a single group.
-	saved, err := kafka.saveSkips(ctx, c, seeks[0].widest)
+	saved, err := kafka.saveSkips(ctx, c, seeks[0].widest, seeks[0].stillness())
 	if err != nil {
 		return err
 	}

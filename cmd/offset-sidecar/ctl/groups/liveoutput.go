@@ -109,7 +109,8 @@ func (s *liveSeek) printResult() {
 		phrase.Fprintf(out, "The replay is queued in %s, because a consumer may finish one before it starts the next.\n",
 			phrase.Quantity(queued, "partition"))
 	}
-	if paused > 0 {
+	// With --save, the next step is a backfill.
+	if paused > 0 && !s.invocation.IsSet("save") {
 		phrase.Fprintf(out, "Paused partitions stay paused until 'offset-sidecar groups resume'.\n")
 	}
 	if unread > 0 {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"os"
 	"slices"
 
@@ -51,14 +50,18 @@ type savedSkips struct {
 	file rangefile.File
 	// added has the ranges of this seek.
 	added rangefile.Ranges
+	// stillness is why the group reads nothing of them, if it does not.
+	stillness preflight.Stillness
 }
 
 // saveSkips saves what the changes are going to skip. In a dry run, it only prints what it would save.
-func (k *kafkaClient) saveSkips(ctx context.Context, c *subcommand.Invocation, changes []change) (*savedSkips, error) {
+func (k *kafkaClient) saveSkips(
+	ctx context.Context, c *subcommand.Invocation, changes []change, stillness preflight.Stillness,
+) (*savedSkips, error) {
 	if !c.IsSet("save") {
 		return nil, nil
 	}
-	s := &savedSkips{invocation: c, logs: map[group.Partition]rangefile.Range{}}
+	s := &savedSkips{invocation: c, logs: map[group.Partition]rangefile.Range{}, stillness: stillness}
 	if err := s.readLogs(ctx, k, changes); err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
 	}
@@ -71,7 +74,7 @@ func (k *kafkaClient) saveSkips(ctx context.Context, c *subcommand.Invocation, c
 	if err := refuseFinished(c.String("save"), added); err != nil {
 		return nil, exit.UsageError(fmt.Errorf("--save: %w; choose a new name for the file. No offset was changed", err))
 	}
-	warnOfCompaction(ctx, c, k, added.Ranges)
+	s.warnOfCompaction(ctx, k, added.Ranges)
 	file, err := widen(c.String("save"), added)
 	if err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
@@ -113,17 +116,24 @@ func refuseFinished(path string, added rangefile.File) error {
 	return nil
 }
 
-// warnOfCompaction warns of the topics that a backfill would refuse. A login that cannot see that gets no warning.
-func warnOfCompaction(ctx context.Context, c *subcommand.Invocation, k *kafkaClient, ranges rangefile.Ranges) {
+// warnOfCompaction warns of the topics that need a backfill by key. A login that cannot see that gets no warning.
+func (s *savedSkips) warnOfCompaction(ctx context.Context, k *kafkaClient, ranges rangefile.Ranges) {
 	if ranges.Count() == 0 {
 		return
 	}
 	cleanups, _ := preflight.ReadCleanups(ctx, k.Kafka, ranges.Topics())
-	for _, topic := range slices.Sorted(maps.Keys(cleanups)) {
-		if cleanups[topic].IsCompacted {
-			phrase.Fprintf(c.Stderr, "warning: --save: topic %s is compacted, so a backfill refuses it without "+
-				"--allow-compacted: an old record could overwrite a newer one\n", topic)
-		}
+	compacted := slices.DeleteFunc(ranges.Topics(), func(topic string) bool { return !cleanups[topic].IsCompacted })
+	if len(compacted) == 0 {
+		return
+	}
+
+	c := s.invocation
+	for _, topic := range compacted {
+		phrase.Fprintf(c.Stderr, "warning: --save: topic %s is compacted, so a backfill refuses it without --by-key or "+
+			"--allow-compacted: an old record could overwrite a newer one\n", topic)
+	}
+	if !c.Bool("execute") {
+		s.printStepsByKey(ctx, k)
 	}
 }
 
@@ -226,7 +236,11 @@ func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
 	if isInContainer(c) {
 		fmt.Fprintf(c.Stdout, "That file is in the container, so keep this copy:\n%s", s.file.Encode())
 	}
-	if hasMore := s.warnOfBadRecord(); hasMore {
+
+	// A file that is to lose its bad record no longer ends where the group is, which a backfill by key requires.
+	if s.stillness != preflight.Unchecked && !skipsNamedRecord(c, len(s.logs)) {
+		s.printBackfillByKey(ctx, k)
+	} else if hasMore := s.warnOfBadRecord(); hasMore {
 		k.printBackfillCommand(ctx, c, c.Stdout, c.String("save"))
 	}
 }
