@@ -33,7 +33,7 @@ func (s *scene) transact(partition int32, outcomes ...kgo.TransactionEndTry) {
 	producer := s.producer(kgo.TransactionalID(s.name))
 	for _, outcome := range outcomes {
 		rig.Check(s.T, producer.BeginTransaction())
-		sent := s.send(producer, partition, values(batchSize))
+		sent := s.send(producer, partition, keyed(batchSize))
 		rig.Check(s.T, producer.EndTransaction(rig.Context(s.T), outcome))
 		if outcome == kgo.TryCommit {
 			s.records = append(s.records, sent...)
@@ -83,7 +83,7 @@ func TestEveryClientKeepsToTheRate(t *testing.T) {
 
 // Compaction leaves only the offsets 0, 10, … 40 and 100, 110, … 140 of each partition's first 150. The ranges end in a
 // hole within a batch, at the end of a batch, and between batches. One has no record at all.
-func TestEveryClientFinishesCompactedRanges(t *testing.T) {
+func compactedScene(t *testing.T) *scene {
 	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Props: map[string]string{
 		"log.cleanup.policy": "compact", "log.cleaner.enable": "true", "log.cleaner.backoff.ms": "200",
 		"log.cleaner.min.cleanable.ratio": "0", "log.roll.ms": "500", "broker.session.timeout.ms": "60000",
@@ -102,8 +102,12 @@ func TestEveryClientFinishesCompactedRanges(t *testing.T) {
 		s.addRange(int32(partition), bounds[0], bounds[1])
 		s.awaitCompaction(producer, int32(partition))
 	}
+	return s
+}
 
-	refused := s.command(nil, "backfill", s.path, "--upstream", k.Addrs(), "--execute", "--", "/bin/true")
+func TestEveryClientFinishesCompactedRanges(t *testing.T) {
+	s := compactedScene(t)
+	refused := s.command(nil, "backfill", s.path, "--upstream", s.kafka.Addrs(), "--execute", "--", "/bin/true")
 	s.expect(refused, 1, "is compacted", "--force")
 	forEachClient(s, func(s *scene, app *exec.Cmd) { s.expectExact(s.start(app, "--retries", "0")) })
 }

@@ -139,33 +139,46 @@ func parentOf(pid int) (parent int, isRunning bool) {
 }
 
 func TestRandomKillsLoseNoRecord(t *testing.T) {
-	killAtRandom(t, func(s *scene, random *rand.Rand) *exec.Cmd {
-		names := slices.Sorted(maps.Keys(rig.AllWorkers()))
-		name := names[random.IntN(len(names))]
-		t.Logf("launching %s", name)
-		return s.driver(rig.AllWorkers()[name])
-	})
+	killAtRandom(t, false, drawClient)
+}
+
+func TestRandomKillsKeepEachKeyInOrder(t *testing.T) {
+	killAtRandom(t, true, drawClient)
+}
+
+func drawClient(s *scene, random *rand.Rand) *exec.Cmd {
+	names := slices.Sorted(maps.Keys(rig.AllWorkers()))
+	name := names[random.IntN(len(names))]
+	s.Logf("launching %s", name)
+	return s.driver(rig.AllWorkers()[name])
 }
 
 func TestRandomKillsLoseNoRecordThatIsCommittedFirst(t *testing.T) {
-	killAtRandom(t, func(s *scene, _ *rand.Rand) *exec.Cmd { return s.app("commits-first") })
+	killAtRandom(t, false, func(s *scene, _ *rand.Rand) *exec.Cmd { return s.app("commits-first") })
 }
 
 // killAtRandom kills an application, a worker, the launcher and a broker in each round, in a random order and at random
-// times. Every new launcher draws its application. TEST_SEED selects another sequence.
-func killAtRandom(t *testing.T, draw func(*scene, *rand.Rand) *exec.Cmd) {
+// times. Every new launcher draws its application. By key, each has one worker less than the last, and an interruption
+// comes first. TEST_SEED selects another sequence.
+func killAtRandom(t *testing.T, isByKey bool, draw func(*scene, *rand.Rand) *exec.Cmd) {
 	seed := testseed.One(t, 1)
 	random := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
 	s := securedScene(t)
 	for partition, count := range []int{6000, 1000, 1000} {
-		s.produce(int32(partition), values(count))
+		s.produce(int32(partition), keyed(count))
 		s.addRange(int32(partition), random.Int64N(100), int64(count)-random.Int64N(100))
 	}
+	s.moveGroupToEnd()
 
 	var launchers []*lab.Process
 	launch := func() *lab.Process {
-		p := s.start(draw(s, random), "--workers", "4", "--parts", "12", "--retries", "10")
+		flags := []string{"--workers", "4", "--parts", "12"}
+		if isByKey {
+			// Without the rate, so few parts would be done before most of the faults.
+			flags = []string{"--by-key", "--workers", fmt.Sprint(5 - len(launchers)), "--rate", "40"}
+		}
+		p := s.start(draw(s, random), append(flags, "--retries", "10")...)
 		launchers = append(launchers, p)
 		return p
 	}
@@ -177,6 +190,12 @@ func killAtRandom(t *testing.T, draw func(*scene, *rand.Rand) *exec.Cmd) {
 
 	launcher := launch()
 	s.await(launcher, "read ")
+	if isByKey {
+		s.awaitReads(launcher, 4000)
+		rig.Check(t, launcher.Signal(syscall.SIGINT))
+		s.expect(launcher, 1, "Either repeat this command")
+		launcher = launch()
+	}
 	var seen []int
 	for _, fault := range slices.Concat(random.Perm(4), random.Perm(4)) {
 		time.Sleep(time.Duration(2000+random.IntN(8000)) * time.Millisecond)
@@ -206,6 +225,9 @@ func killAtRandom(t *testing.T, draw func(*scene, *rand.Rand) *exec.Cmd) {
 
 	s.expect(launcher, 0)
 	s.checkNoneMissing(launchers...)
+	if isByKey {
+		s.checkOrder(launchers...)
+	}
 	for _, pid := range seen {
 		wait.For(t, fmt.Sprintf("process %d to exit", pid), func() bool {
 			_, isRunning := parentOf(pid)

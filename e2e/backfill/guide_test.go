@@ -16,14 +16,16 @@ import (
 )
 
 // followGuide runs the shell block under a heading of the guide, beside the range file. ./app is the application, and
-// more has other programs, as shell scripts by name.
-func (s *scene) followGuide(heading string, more map[string]string) *lab.Process {
+// more has other programs, as shell scripts by name. replacements has pairs of text in the block, and what to run instead.
+func (s *scene) followGuide(heading string, more map[string]string, replacements ...string) *lab.Process {
 	page, err := os.ReadFile(filepath.Join(rig.Paths(s.T).Root, "docs/guides/backfill.md"))
 	rig.Check(s.T, err)
 	_, script, _ := strings.Cut(string(page), "# "+heading+"\n")
 	_, script, _ = strings.Cut(script, "```sh\n")
 	script, _, _ = strings.Cut(script, "```")
-	script = strings.ReplaceAll(script, "kafka:9092", s.kafka.Addrs()+" --allow-listener --final-wait 2s")
+	script = strings.NewReplacer(append(replacements,
+		"--upstream kafka:9092", "--upstream "+s.kafka.Addrs()+" --allow-listener --final-wait 2s",
+		"kafka:9092", s.kafka.Addrs(), "billing", s.name)...).Replace(script)
 
 	binary, err := lab.Binary()
 	rig.Check(s.T, err)

@@ -40,7 +40,8 @@ type scene struct {
 	upstream []string // flags
 	path     string
 	ranges   rangefile.Ranges
-	records  []record // those that a consumer must receive
+	records  []record          // those that a consumer must receive
+	keys     map[record]string // of all that were sent; "" stands for none
 }
 
 var sceneCount atomic.Int32
@@ -49,7 +50,7 @@ func newScene(t *testing.T, k *lab.Kafka, partitions int32) *scene {
 	name := rig.CreateTopic(t, k, fmt.Sprint("orders", sceneCount.Add(1)), partitions)
 	return &scene{
 		T: t, kafka: k, name: name, upstream: []string{"--upstream", k.Addrs()},
-		path: filepath.Join(t.TempDir(), "gap.json"),
+		path: filepath.Join(t.TempDir(), "gap.json"), keys: map[record]string{},
 	}
 }
 
@@ -64,16 +65,22 @@ func (s scene) forSubtest(t *testing.T) *scene {
 func (s *scene) admin() *kadm.Client { return rig.NewAdmin(s.T, s.kafka.Addrs()) }
 
 func (s *scene) producer(opts ...kgo.Opt) *kgo.Client {
-	return rig.NewClient(s.T, s.kafka.Addrs(), append(opts, kgo.DefaultProduceTopic(s.name), kgo.ManualFlushing(),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.GzipCompression()))...)
+	usual := []kgo.Opt{
+		kgo.DefaultProduceTopic(s.name), kgo.ManualFlushing(),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.GzipCompression()),
+	}
+	return rig.NewClient(s.T, s.kafka.Addrs(), append(usual, opts...)...)
 }
 
-// send writes one batch, and returns its records. Their keys equal their values.
+// send writes one batch, and returns its records. Their keys equal their values, and an empty one has no key.
 func (s *scene) send(producer *kgo.Client, partition int32, values []string) (sent []record) {
 	var results kgo.FirstErrPromise
 	var all []*kgo.Record
 	for _, value := range values {
 		r := &kgo.Record{Partition: partition, Key: []byte(value), Value: []byte(value)}
+		if value == "" {
+			r.Key = nil
+		}
 		all = append(all, r)
 		producer.Produce(s.Context(), r, results.Promise())
 	}
@@ -82,6 +89,7 @@ func (s *scene) send(producer *kgo.Client, partition int32, values []string) (se
 
 	for _, r := range all {
 		sent = append(sent, record{partition, r.Offset})
+		s.keys[record{partition, r.Offset}] = string(r.Key)
 	}
 	return sent
 }

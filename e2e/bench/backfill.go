@@ -22,10 +22,24 @@ import (
 const (
 	backfillWorkers = 16
 	backlogTimeout  = 20 * time.Minute
+	// recordsPerKey gives the backlog 1,000 keys.
+	recordsPerKey = 200
 )
 
 // backlogSizes has the number of records in each partition.
 var backlogSizes = []int64{160_000, 20_000, 20_000}
+
+// keyOf returns the key of a record in the backlog. A partition's keys take turns.
+func keyOf(partition, offset int64) string {
+	return fmt.Sprintf("customer-%d-%d", partition, offset%(backlogSizes[partition]/recordsPerKey))
+}
+
+// keyState is what an application knows of a key, if it stores the record that it has processed last.
+type keyState struct {
+	newest   int64 // the highest offset
+	stored   int64 // an offset
+	storedAt int64 // in Unix microseconds
+}
 
 // incident is a group of one librdkafka member per partition that is far behind, while new records keep arriving.
 type incident struct {
@@ -37,6 +51,7 @@ type incident struct {
 	mu       sync.Mutex
 	seen     map[[2]int64]bool   // the backlog's processed records, by partition and offset
 	firstNew map[int64]time.Time // by partition
+	keys     map[string]keyState
 }
 
 // backlog measures how long Kafka alone takes to get through an incident.
@@ -57,8 +72,13 @@ func (b *bench) backlog() error {
 }
 
 // backfill measures the same with a live seek and workers, all with default settings.
-func (b *bench) backfill() error {
-	in := &incident{name: "backfill"}
+func (b *bench) backfill() error { return b.runBackfill("backfill", false) }
+
+// backfillByKey splits by key, and pauses the group until the workers are done.
+func (b *bench) backfillByKey() error { return b.runBackfill("backfill-by-key", true) }
+
+func (b *bench) runBackfill(name string, isByKey bool) error {
+	in := &incident{name: name}
 	defer in.stop()
 	binary, buildErr := lab.Binary()
 	dir, dirErr := lab.TempDir("backfill")
@@ -66,15 +86,25 @@ func (b *bench) backfill() error {
 		return err
 	}
 	file := filepath.Join(dir, "gap.json")
-
-	began := time.Now()
-	if _, err := lab.Run(nil, binary, "groups", "seek", in.name, "--all-topics", "--to", "latest", "--live",
-		"--save", file, "--bootstrap", b.sidecar.Addr(), "--execute"); err != nil {
+	groups := func(args ...string) error {
+		always := []string{in.name, "--bootstrap", b.sidecar.Addr(), "--execute"}
+		_, err := lab.Run(nil, binary, slices.Concat([]string{"groups"}, args, always)...)
 		return err
 	}
 	args := []string{"backfill", file, "--upstream", b.kafka.Addrs(), "--workers", strconv.Itoa(backfillWorkers),
-		"--force", "--execute", "--"}
-	launcher, err := lab.StartProcess("backfill", nil, binary, append(args, in.app...)...)
+		"--force", "--execute"}
+
+	began := time.Now()
+	if isByKey {
+		args = append(args, "--by-key")
+		if err := groups("pause"); err != nil {
+			return err
+		}
+	}
+	if err := groups("seek", "--all-topics", "--to", "latest", "--live", "--save", file); err != nil {
+		return err
+	}
+	launcher, err := lab.StartProcess("backfill", nil, binary, slices.Concat(args, []string{"--"}, in.app)...)
 	if err != nil {
 		return err
 	}
@@ -82,6 +112,11 @@ func (b *bench) backfill() error {
 	took := time.Since(began)
 	if code, err := launcher.Wait(); code != 0 {
 		return fmt.Errorf("exit code %d (%v):\n%s", code, err, launcher.Tail(20))
+	}
+	if isByKey {
+		if err := groups("resume"); err != nil {
+			return err
+		}
 	}
 
 	reached, newErr := in.awaitNewRecords()
@@ -97,8 +132,9 @@ func (b *bench) backfill() error {
 	}
 
 	row("new records read", "", fmt.Sprintf("%.1f s", reached.Sub(began).Seconds()), "")
-	row("backlog done, with the final wait", "", fmt.Sprintf("%.1f s", took.Seconds()), "")
+	row("backlog done, with the final waits", "", fmt.Sprintf("%.1f s", took.Seconds()), "")
 	row("records that the workers repeated", "", fmt.Sprint(repeated), "")
+	row("keys that end with a stale value", "", fmt.Sprint(in.staleKeys()), "")
 	row("peak RSS of a worker's sidecar", "", fmt.Sprintf("%.1f MB", peak), "")
 	return in.checkComplete()
 }
@@ -131,6 +167,7 @@ func (in *incident) start(b *bench, addr string) error {
 	in.cancel = cancel
 	in.seen = map[[2]int64]bool{}
 	in.firstNew = map[int64]time.Time{}
+	in.keys = map[string]keyState{}
 	paths, err := lab.Setup()
 	if err := errors.Join(err, b.createTopic(in.name, int32(len(backlogSizes))), in.produce(ctx, b)); err != nil {
 		return err
@@ -168,8 +205,9 @@ func (in *incident) produce(ctx context.Context, b *bench) error {
 	var starts kadm.Offsets
 	for partition, size := range backlogSizes {
 		starts.AddOffset(in.name, int32(partition), 0, -1)
-		for range size {
-			client.Produce(ctx, &kgo.Record{Partition: int32(partition), Value: value}, results.Promise())
+		for offset := range size {
+			key := []byte(keyOf(int64(partition), offset))
+			client.Produce(ctx, &kgo.Record{Partition: int32(partition), Key: key, Value: value}, results.Promise())
 		}
 	}
 	go func() {
@@ -194,10 +232,32 @@ func (in *incident) note(line string) bool {
 	defer in.mu.Unlock()
 	if offset < backlogSizes[partition] {
 		in.seen[[2]int64{partition, offset}] = true
+		in.store(keyOf(partition, offset), offset, micros)
 	} else if in.firstNew[partition].IsZero() {
 		in.firstNew[partition] = time.UnixMicro(micros)
 	}
 	return true
+}
+
+func (in *incident) store(key string, offset, micros int64) {
+	state := in.keys[key]
+	state.newest = max(state.newest, offset)
+	if micros >= state.storedAt {
+		state.stored = offset
+		state.storedAt = micros
+	}
+	in.keys[key] = state
+}
+
+func (in *incident) staleKeys() (count int) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, state := range in.keys {
+		if state.stored < state.newest {
+			count++
+		}
+	}
+	return count
 }
 
 // awaitNewRecords returns when the last partition had its first new record processed.

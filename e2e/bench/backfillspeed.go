@@ -193,13 +193,17 @@ func (b *bench) backfillRate() error {
 }
 
 // backfillMemory measures a worker whose range ends in a compressed batch, just below and far above the size that it
-// decodes.
+// decodes. By key, all records of a batch just below that size go to one part.
 func (b *bench) backfillMemory() error {
 	binary, err := lab.Binary()
 	if err != nil {
 		return err
 	}
-	for _, mib := range []int64{15, 200} {
+	for _, run := range []struct {
+		mib   int64
+		flags []string
+	}{{15, nil}, {200, nil}, {31, []string{"--by-key", "--assume-paused"}}} {
+		mib := run.mib
 		name := fmt.Sprint("expands", mib)
 		topic, err := b.fillTopic(name, 1, mib*32, 32<<10, kgo.ProducerBatchCompression(kgo.ZstdCompression()),
 			kgo.ProducerBatchMaxBytes(256<<20), kgo.BrokerMaxWriteBytes(512<<20), kgo.ProducerLinger(5*time.Second))
@@ -208,8 +212,8 @@ func (b *bench) backfillMemory() error {
 		}
 		topic.ranges[0].Stop -= 5
 
-		args, err := topic.command("--final-wait=0s", "--", "sh", "-c",
-			`exec kcat -b "$KAFKA_BOOTSTRAP_SERVERS" -G "$0" -q -f '' -X receive.message.max.bytes=1000000000 "$0"`, name)
+		args, err := topic.command(append(run.flags, "--final-wait=0s", "--", "sh", "-c",
+			`exec kcat -b "$KAFKA_BOOTSTRAP_SERVERS" -G "$0" -q -f '' -X receive.message.max.bytes=1000000000 "$0"`, name)...)
 		if err != nil {
 			return err
 		}

@@ -60,6 +60,7 @@ var parts = []struct {
 	{"seek", (*bench).seek, true},
 	{"backlog", (*bench).backlog, true},
 	{"backfill", (*bench).backfill, true},
+	{"backfill-by-key", (*bench).backfillByKey, true},
 	{"backfill-threads", (*bench).backfillThreads, true},
 	{"backfill-resume", (*bench).backfillResume, true},
 	{"backfill-rate", (*bench).backfillRate, true},

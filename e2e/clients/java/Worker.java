@@ -28,6 +28,7 @@ public class Worker {
     boolean auto = args[5].equals("auto");
     Properties p = config(bootstrap, group, mode);
     p.put("enable.auto.commit", auto);
+    p.put("isolation.level", System.getenv().getOrDefault("E2E_ISOLATION", "read_uncommitted"));
     KafkaConsumer<String, String> consumer = new KafkaConsumer<>(p);
     if (mode.equals("assign")) consumer.assign(List.of(new TopicPartition(topic, 0)));
     else consumer.subscribe(List.of(topic));

@@ -19,7 +19,8 @@ brokers = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
 def on_assign(consumer, partitions):
     if habit.startswith("seeks-"):
         for p in partitions:
-            p.offset = {"seeks-to-end": OFFSET_END, "seeks-to-start": OFFSET_BEGINNING}[habit]
+            stored = int(os.environ.get("STORED_OFFSET", "0"))
+            p.offset = {"seeks-to-end": OFFSET_END, "seeks-to-start": OFFSET_BEGINNING, "seeks-to-stored": stored}[habit]
         consumer.assign(partitions)
 
 
