@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
@@ -68,7 +67,7 @@ func (p *plan) printKeySplit(w io.Writer, workers int) {
 	fmt.Fprintf(w, "Speed-up: at most %.1f times one consumer, and %.1f times a consumer for each partition. "+
 		"Add --final-wait (%v) before the first part, and after each.\n", gain, gainOverGroup, p.options.FinalWait)
 	fmt.Fprintf(w, "Traffic: the brokers send the backlog %s, which is at least %s MB.\n",
-		times(len(p.parts)), phrase.Thousands(int64(math.Ceil(s.bytes*float64(len(p.parts))/1e6))))
+		times(len(p.parts)), phrase.Thousands(s.megabytesOf(p.remaining.Count()*int64(len(p.parts)))))
 
 	isSkewed := 1/busiest < float64(workers)/2
 	switch {

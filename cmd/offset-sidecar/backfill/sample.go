@@ -3,7 +3,10 @@ package backfill
 import (
 	"context"
 	"maps"
+	"math"
+	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
@@ -14,14 +17,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// sampleStretches is into how many equal stretches a sample divides the ranges. It reads the start of each.
-const sampleStretches = 128
+const (
+	// sampleStretches is into how many equal stretches a sample divides the ranges. It reads the start of each.
+	sampleStretches = 128
+	// sampleTimeout ends a sample early if the brokers are slow.
+	sampleTimeout = 10 * time.Second
+)
 
 // keySample estimates how the records of some ranges are spread.
 type keySample struct {
 	records int // that were read
 
-	// These are scaled up to the whole ranges.
+	// These are scaled up to the stretches whose starts were read.
+	offsets     int64
 	bytes       float64
 	byPart      []float64
 	byPartition map[group.Partition]float64
@@ -36,7 +44,13 @@ func sampleKeys(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges, p
 		return s, err
 	}
 
-	for _, stretch := range ranges.Split(sampleStretches) {
+	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
+	defer cancel()
+
+	// In a random order, a sample that ends early is still spread over all ranges.
+	stretches := ranges.Split(sampleStretches)
+	for _, i := range rand.Perm(len(stretches)) {
+		stretch := stretches[i]
 		for _, topic := range stretch.Topics() {
 			unread := map[int32]rangefile.Range{}
 			for _, r := range stretch.OfTopics(topic) {
@@ -54,7 +68,7 @@ func sampleKeys(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges, p
 func (s *keySample) read(
 	ctx context.Context, k *remote.Kafka, decoder *batch.Decoder, topic string, unread map[int32]rangefile.Range,
 ) error {
-	for len(unread) > 0 {
+	for len(unread) > 0 && ctx.Err() == nil {
 		starts := map[int32]int64{}
 		for partition, r := range unread {
 			starts[partition] = r.Start
@@ -107,6 +121,7 @@ func (s *keySample) add(decoder *batch.Decoder, r rangefile.Range, p *kmsg.Fetch
 	}
 
 	scale := float64(r.Count()) / float64(next-r.Start)
+	s.offsets += r.Count()
 	s.bytes += scale * bytes
 	for index, n := range counts {
 		s.records += n
@@ -114,6 +129,11 @@ func (s *keySample) add(decoder *batch.Decoder, r rangefile.Range, p *kmsg.Fetch
 		s.byPartition[group.Partition{Topic: r.Topic, Index: r.Partition}] += scale * float64(n)
 	}
 	return true, nil
+}
+
+// megabytesOf returns the size of so many offsets at the brokers, rounded up. The sample must have records.
+func (s *keySample) megabytesOf(offsets int64) int64 {
+	return int64(math.Ceil(s.bytes / float64(s.offsets) * float64(offsets) / 1e6))
 }
 
 // busiestPart returns the largest share of the records that one part has. The sample must have records.
