@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -14,13 +15,18 @@ import (
 //
 // The component outlives its input: the base changes, and a chart's values differ by overlay. So it repeats as little
 // of the application as it can, and makes the build fail if a value that it does repeat has changed.
+//
+// An overlay's JSON patches run later, and name the entries of a list by position. A merge patch would move the entries
+// that it names to the front, so the application's variables and the volumes are set with replacements instead.
 type componentPart struct {
 	*workload
-	Objects     []*yaml.Node
-	Edits       []operation // for the values that hold more than an address or a protocol
-	Sidecar     *yaml.Node  // the patch that adds the sidecar
-	Copies      []fieldCopy
-	Application *yaml.Node // the patch for the application's other variables and its probes, or nil
+	Objects  []*yaml.Node
+	Edits    []operation // for the values that hold more than an address or a protocol
+	Sidecar  *yaml.Node  // the patch that adds the sidecar
+	Copies   []fieldCopy
+	Settings []fieldCopy // like Copies, but from the object that has the values
+
+	values []*yaml.Node
 }
 
 // operation is a step of a JSON patch.
@@ -29,15 +35,28 @@ type operation struct{ Op, Path, Value string }
 // fieldCopy has the field paths of a Kustomize replacement.
 type fieldCopy struct{ From, To string }
 
-// renamable is a name that the sidecar reads from a pod annotation, where Kustomize can add a prefix or suffix to it.
-// Letting Kustomize rename arguments instead would also change those of the application's init containers.
-type renamable struct{ Variable, Annotation, Name string }
+// renamable is a name that the sidecar reads from a pod label, where Kustomize can add a prefix or suffix to it.
+// Letting Kustomize rename arguments instead would also change those of the application's init containers, and overlays
+// often replace a pod's annotations as a whole.
+type renamable struct{ Variable, Label, Name string }
 
 // followRenaming returns the text for the sidecar's arguments that expands to an object's final name.
 func (w *workload) followRenaming(key, name string) string {
 	variable := "SIDECAR_" + strings.ToUpper(strings.ReplaceAll(key, "-", "_"))
-	w.Renamable = append(w.Renamable, renamable{Variable: variable, Annotation: "offset-sidecar/" + key, Name: name})
+	w.Renamable = append(w.Renamable, renamable{Variable: variable, Label: "offset-sidecar/" + key, Name: name})
 	return "$(" + variable + ")"
+}
+
+// Labels returns the labels to set on the pods.
+func (w *workload) Labels() map[string]string {
+	labels := map[string]string{}
+	if w.Peers {
+		labels[clusterLabel] = w.Shared
+	}
+	for _, r := range w.Renamable {
+		labels[r.Label] = r.Name
+	}
+	return labels
 }
 
 // useFinalNames makes the sidecar's settings follow namePrefix and nameSuffix.
@@ -85,74 +104,132 @@ func (w *workload) componentPart() componentPart {
 	}
 
 	for _, list := range containerLists {
-		part.patchContainers(list)
+		for _, container := range items(w.spec(), list) {
+			part.changeContainer(list, container)
+		}
 	}
+	part.appendVolumes()
+	w.noteOverlays()
 	return part
 }
 
-// patchContainers adds the changes for the application's containers or init containers.
-func (p *componentPart) patchContainers(list string) {
-	var entries []*yaml.Node
-	needed := 0
-	for i, container := range items(p.spec(), list) {
-		if list == "initContainers" && i == len(p.earlyContainers()) {
-			entries = append(entries, mapping("name", textNode(sidecarContainerName)))
-		}
-		p.copyVariables(list, container)
-		entry, isChanged := p.patchContainer(container)
-		entries = append(entries, entry)
-		if isChanged {
-			needed = len(entries)
+// changeContainer adds the changes for one of the application's containers or init containers.
+func (p *componentPart) changeContainer(list string, container *yaml.Node) {
+	variables, edited := p.rewiredValues(container)
+	for _, scalar := range slices.Concat(envValues(container), items(container, "command"), items(container, "args")) {
+		if value, isEdited := edited[scalar]; isEdited {
+			p.edit(scalar, value)
 		}
 	}
-	if needed == 0 {
+
+	name := text(container, "name")
+	for _, entry := range items(container, "env") {
+		// The sidecar's patch has the original of an edited value.
+		_, isEdited := edited[nodeAt(entry, "value")]
+		if variable := text(entry, "name"); slices.Contains(p.Login.env, entry) && !isEdited {
+			p.Copies = append(p.Copies, fieldCopy{
+				From: p.specPath(list, "[name="+name+"]", "env", "[name="+variable+"]"),
+				To:   p.specPath("initContainers", entryNamed(sidecarContainerName), "env", entryNamed(variable)),
+			})
+		}
+	}
+
+	if len(variables) == 0 && !hasConsumerProbe(container) {
 		return
 	}
 
-	// Kustomize moves the containers that a patch names to the front, so the earlier ones must be named too.
-	if p.Application == nil {
-		p.Application = p.wrapPatch(mapping("template", mapping("spec", &yaml.Node{Kind: yaml.MappingNode})))
+	// This copy changes nothing, but fails without the container, which a setting would try to create.
+	p.Copies = append(p.Copies, fieldCopy{
+		From: p.specPath(list, "[name="+name+"]", "name"),
+		To:   p.specPath(list, entryNamed(name), "name"),
+	})
+	for _, entry := range variables {
+		p.set(entry, list, entryNamed(name), "env", entryNamedOrNew(text(entry, "name")))
 	}
-	listAt(nodeAt(p.Application, p.podPath("spec")...), list).Content = entries[:needed]
-}
-
-// copyVariables adds a copy for each entry of a container's env that the sidecar shares.
-func (p *componentPart) copyVariables(list string, container *yaml.Node) {
-	for _, entry := range items(container, "env") {
-		pathIn := func(list, container string) string {
-			path := p.podPath("spec", list, "[name="+container+"]", "env", "[name="+text(entry, "name")+"]")
-			return strings.Join(path, ".")
-		}
-		if slices.Contains(p.Login.env, entry) {
-			from := pathIn(list, text(container, "name"))
-			p.Copies = append(p.Copies, fieldCopy{From: from, To: pathIn("initContainers", sidecarContainerName)})
-		}
+	if hasConsumerProbe(container) {
+		p.set(nodeAt(container, "livenessProbe"), list, entryNamed(name), "livenessProbe")
 	}
 }
 
-// patchContainer adds a container's edits, and returns its entry for the application's patch.
-func (p *componentPart) patchContainer(container *yaml.Node) (entry *yaml.Node, isChanged bool) {
-	patch := containerPatch{Name: text(container, "name")}
+// rewiredValues returns the entries of env that a container gets as a whole, and the new values of its other scalars.
+func (p *componentPart) rewiredValues(container *yaml.Node) (variables []*yaml.Node, edited map[*yaml.Node]string) {
+	edited = map[*yaml.Node]string{}
 	changes := filter(p.changes(), func(m *mention) bool { return p.rewires && m.setting.container == container })
 	for _, s := range settingsWith(changes) {
 		value := replaceMentions(s, changes, p.replacement)
 		switch {
 		case s.kind == argument:
-			p.edit(s.node, value)
+			edited[s.node] = value
 		case s.from.name == "" && !p.hasOnlyMentions(s):
-			p.edit(nodeAt(s.node, "value"), value)
+			edited[nodeAt(s.node, "value")] = value
 		default:
 			for _, name := range s.variableNames() {
-				patch.Env = append(patch.Env, map[string]any{"name": name, "value": value, "valueFrom": nil})
+				variables = append(variables, toNode(map[string]string{"name": name, "value": value}))
 			}
 		}
 	}
 
-	entry = toNode(patch)
-	if hasConsumerProbe(container) {
-		merge(entry, mapping("livenessProbe", nodeAt(container, "livenessProbe")))
+	// A variable from envFrom is appended, so a $(NAME) in the entries before it would still expand to the original.
+	env := items(container, "env")
+	for _, appended := range filter(variables, func(v *yaml.Node) bool { return named(env, text(v, "name")) == nil }) {
+		reference := "$(" + text(appended, "name") + ")"
+		for _, entry := range env {
+			scalar := nodeAt(entry, "value")
+			value := cmp.Or(edited[scalar], text(entry, "value"))
+			isReplaced := named(variables, text(entry, "name")) != nil
+			if strings.Contains(value, reference) && !isReplaced {
+				edited[scalar] = strings.ReplaceAll(value, reference, text(appended, "value"))
+			}
+		}
 	}
-	return entry, len(patch.Env) > 0 || hasConsumerProbe(container)
+	return variables, edited
+}
+
+// envValues returns the literal values in a container's env.
+func envValues(container *yaml.Node) (scalars []*yaml.Node) {
+	for _, entry := range items(container, "env") {
+		if scalar := nodeAt(entry, "value"); scalar != nil {
+			scalars = append(scalars, scalar)
+		}
+	}
+	return scalars
+}
+
+// appendVolumes turns the volumes of the sidecar's patch into settings.
+func (p *componentPart) appendVolumes() {
+	spec := nodeAt(p.Sidecar, p.podPath("spec")...)
+	for _, volume := range items(spec, "volumes") {
+		p.set(volume, "volumes", entryNamedOrNew(text(volume, "name")))
+	}
+	deleteKey(spec, "volumes")
+}
+
+// set adds a setting for a path in the pod spec.
+func (p *componentPart) set(value *yaml.Node, path ...string) {
+	p.Settings = append(p.Settings, fieldCopy{From: fmt.Sprint("values.", len(p.values)), To: p.specPath(path...)})
+	p.values = append(p.values, value)
+}
+
+// valuesObject returns the source of the settings, which Kustomize leaves out of its output.
+func (p *componentPart) valuesObject() *yaml.Node {
+	object := p.parse("values")
+	listAt(object, "values").Content = p.values
+	return object
+}
+
+// specPath returns a path in the pod spec as a replacement writes it.
+func (p *componentPart) specPath(path ...string) string {
+	return strings.Join(slices.Concat(p.podPath("spec"), path), ".")
+}
+
+// entryNamed returns the step of a target's path that selects an entry of a list. Kustomize takes the name for a regular
+// expression, and searches for it in the entry's name as that is written, with any quotes and comment.
+func entryNamed(name string) string { return `[name=^\W?` + name + `\W?(\s|$)]` }
+
+// entryNamedOrNew is like entryNamed, but lets Kustomize append a missing entry. Kustomize gives that entry the
+// expression as its name and searches again, so the expression must match itself.
+func entryNamedOrNew(name string) string {
+	return strings.TrimSuffix(entryNamed(name), "]") + "|offset-sidecar-new]"
 }
 
 // edit replaces a scalar of the workload, on condition that it still has its present value.

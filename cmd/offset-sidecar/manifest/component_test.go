@@ -64,3 +64,34 @@ func TestRefusedComponentIsNotWritten(t *testing.T) {
 	rewire(t, client, "kafka:9092", "--full=false", "--component", dir, "--fail-on-warning").refuses("every overlay")
 	expect(t, readFolder(t, dir), "")
 }
+
+func TestComponentMergesNoListOfTheApplication(t *testing.T) {
+	dir := t.TempDir()
+	input := deployment("web", env("TOPIC=a", "SEEDS"), "volumes: [{name: cache, emptyDir: {}}]")
+	component(t, input, dir, "--liveness-probe").succeeds()
+
+	content, err := os.ReadFile(dir + "/web.sidecar.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	patch := outcome{t: t, stdout: string(content)}
+	expect(t, patch.pod("web", "spec", "containers"), "<nil>")
+	expect(t, patch.pod("web", "spec", "volumes"), "<nil>")
+	expect(t, patch.pod("web", "metadata", "labels"), "map[offset-sidecar/cluster:web offset-sidecar/service:web-sidecars]")
+	if contents := readFolder(t, dir); strings.Contains(contents, "metadata.annotations") || strings.Contains(contents, "TOPIC") {
+		t.Errorf("the component depends on an annotation or on another variable:\n%s", contents)
+	}
+}
+
+func TestComponentSaysWhatItMayChangeInAnOverlay(t *testing.T) {
+	const moves, repeats, chart = "move down by one", "twice", "namespace: {{ .Release.Namespace }}"
+	notes := func(input string) outcome {
+		return component(t, input, t.TempDir(), "--fail-on-warning").succeeds("| diff before.yaml -")
+	}
+	plain := deployment("web", env("SEEDS"), "initContainers: [{name: istio-proxy}]")
+	notes(plain).neverSays(moves).neverSays(repeats).neverSays(chart)
+
+	notes(strings.Replace(plain, "istio-proxy}", "istio-proxy}, {name: schema}", 1)).says("initContainers/1, so schema", moves)
+	notes(deployment("web", env("A=1", "SEEDS", "A=2"))).says("has A twice in env")
+	notes(strings.Replace(plain, ", namespace: shop", "", 1)).says(chart)
+}

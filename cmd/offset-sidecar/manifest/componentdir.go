@@ -35,6 +35,7 @@ func writeComponent(c *subcommand.Invocation, file *manifestFile, workloads []*w
 		return fmt.Errorf("--component %s: %w", dir, err)
 	}
 	fmt.Fprintf(c.Stderr, "Wrote %s. In each overlay's kustomization.yaml, add its relative path to 'components'.\n", dir)
+	fmt.Fprint(c.Stderr, compareOverlays)
 	return nil
 }
 
@@ -53,8 +54,8 @@ func componentFiles(parts []componentPart) map[string]string {
 		if part.Edits != nil {
 			add(part.Name+".edits.yaml", toNode(part.Edits))
 		}
-		if part.Application != nil {
-			add(part.Name+".application.yaml", withoutComments(part.Application))
+		if part.Settings != nil {
+			add(part.Name+".values.yaml", withoutComments(part.valuesObject()))
 		}
 	}
 	return files
