@@ -93,7 +93,7 @@ func TestBackfillReplacesTheSidecarButKeepsItsLogin(t *testing.T) {
 	} {
 		o.succeeds().neverSays("Warning").
 			jobHas("- run", kafkaFlag, "--upstream-config=/kafka/client.properties", "--listen=127.0.0.1:29092",
-				"key: PASSWORD", "mountPath: /kafka", "ours:1", "127.0.0.1:29092", "PLAINTEXT", "secretName: web-kafka").
+				"key: PASSWORD", "mountPath: /kafka", "ours:1", "127.0.0.1:29092", "PLAINTEXT", "name: web-sidecars-login").
 			jobLacks("join", "offset-sidecar/cluster", "/data", "handover")
 	}
 	backfill(t, direct, kafkaFlag).refuses("needs --upstream-config")

@@ -214,6 +214,9 @@ func (w *workload) isEmptyAtStart(volume string) bool {
 	return w.isEmptyDir(volume) && !isFilled
 }
 
+// LoginSecret returns the name of the Secret that the user creates for the login.
+func (w *workload) LoginSecret() string { return w.Shared + "-sidecars-login" }
+
 // MountPath returns where to mount one of the sidecar's own volumes: at /NAME, unless a borrowed mount is there.
 func (w *workload) MountPath(name string) string {
 	for _, mount := range w.Login.mounts {

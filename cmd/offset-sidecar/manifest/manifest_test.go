@@ -268,14 +268,14 @@ func TestManifestMountsTheLogin(t *testing.T) {
 	login := cmdtest.File(t, "client.properties",
 		"security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://"+token+"\n")
 	code, out, stderr := call(t, nil, "manifest", file, "--upstream", "kafka:9093", "--upstream-config", login)
-	if code != 0 || !strings.Contains(stderr, "kubectl create secret generic web-kafka -n shop --from-file=client.properties="+login+" --from-file="+token+"\n") {
+	if code != 0 || !strings.Contains(stderr, "kubectl create secret generic web-sidecars-login -n shop --from-file=client.properties="+login+" --from-file="+token+"\n") {
 		t.Fatal(stderr)
 	}
 	pod := objects(t, out)["Deployment web"].at("spec", "template", "spec")
 	sidecar := object(object(pod.(map[string]any)).at("initContainers", 0).(map[string]any))
 	if !slices.Contains(sidecar.at("args").([]any), any("--upstream-config=/kafka/client.properties")) ||
 		sidecar.at("volumeMounts", 1, "mountPath") != "/kafka" ||
-		object(pod.(map[string]any)).at("volumes", 1, "secret", "secretName") != "web-kafka" {
+		object(pod.(map[string]any)).at("volumes", 1, "projected", "sources", 1, "secret", "name") != "web-sidecars-login" {
 		t.Errorf("%s", out)
 	}
 }

@@ -231,3 +231,16 @@ func TestSuggestedLoginAsksForMissingStorePasswords(t *testing.T) {
 	suggest("TRUSTSTORE_PATH=/ca.crt").neverSays("FILL_IN")
 	suggest("KAFKA_CA_FILE=/tls/ca").neverSays("FILL_IN")
 }
+
+func TestLoginGetsASecretOfItsOwnAndKeepsThatOfAnEarlierVersion(t *testing.T) {
+	const volume = "map[name:offset-sidecar-kafka projected:map[sources:[" +
+		"map[secret:map[name:web-kafka optional:true]] map[secret:map[name:web-sidecars-login optional:true]]]]]"
+	input := deployment("web", directEnv, "volumes: [{name: offset-sidecar-kafka, secret: {secretName: web-kafka}}]")
+	result := rewire(t, input, "kafka:9092", loginFlag(t, plainLogin)).
+		succeeds("create secret generic web-sidecars-login").neverSays("web-kafka")
+	expect(t, result.pod("web", "spec", "volumes", 1), volume)
+
+	// A volume cannot have two sources, and 'kubectl patch' would keep the old one.
+	patch := rewire(t, input, "kafka:9092", loginFlag(t, plainLogin), "--full=false").succeeds()
+	expect(t, patch.pod("web", "spec", "volumes", 1), strings.TrimSuffix(volume, "]")+" secret:<nil>]")
+}
