@@ -152,6 +152,10 @@ func (w *workload) missingLoginError(reason string, command commandLine) error {
 	if strings.Contains(write.String(), placeholder) {
 		step += ", replacing each " + placeholder + " with a value or with ${env:VARIABLE}"
 	}
+	if strings.Contains(write.String(), ".location="+placeholder) {
+		step += ". Its certificates may be in " + strings.Join(w.mountPaths(), " or ") +
+			"; leave out the line for a file that it does not use"
+	}
 	if !w.showsTLS() && !slices.ContainsFunc(w.upstreamProtocols(), (*mention).usesSASL) {
 		step += ". The protocol is a guess: it is SASL_SSL with TLS, and SASL_PLAINTEXT without"
 	}
@@ -197,6 +201,10 @@ func (w *workload) suggestProperties() []string {
 		}
 	}
 
+	if strings.HasSuffix(protocol, "SSL") && len(w.mountPaths()) > 0 {
+		askForCertificates(properties, usesSASL)
+	}
+
 	lines := []string{"security.protocol=" + protocol}
 	for _, property := range slices.Sorted(maps.Keys(properties)) {
 		lines = append(lines, property+"="+properties[property])
@@ -207,6 +215,39 @@ func (w *workload) suggestProperties() []string {
 			"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider")
 	}
 	return lines
+}
+
+// mountPaths returns where the application mounts volumes that can hold certificates.
+func (w *workload) mountPaths() (paths []string) {
+	for _, mount := range items(w.lenders()[0], "volumeMounts") {
+		if !w.isEmptyAtStart(text(mount, "name")) {
+			paths = append(paths, text(mount, "mountPath"))
+		}
+	}
+	return paths
+}
+
+// askForCertificates adds a placeholder for each file of a TLS connection that no property provides.
+func askForCertificates(properties map[string]string, usesSASL bool) {
+	has := func(names ...string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return properties[name] != "" })
+	}
+	if !has("ssl.truststore.location", "ssl.truststore.certificates") {
+		properties["ssl.ca.location"] = placeholder
+	}
+
+	hasCertificate := has("ssl.certificate.location", "ssl.keystore.certificate.chain")
+	hasKey := has("ssl.key.location", "ssl.keystore.key")
+	logsInWithCertificate := !usesSASL || hasCertificate || hasKey
+	if !logsInWithCertificate || has("ssl.keystore.location") {
+		return
+	}
+	if !hasCertificate {
+		properties["ssl.certificate.location"] = placeholder
+	}
+	if !hasKey {
+		properties["ssl.key.location"] = placeholder
+	}
 }
 
 // mayHavePassword reports whether the store at a suggested location may be in PKCS12 or JKS format, and not in PEM.

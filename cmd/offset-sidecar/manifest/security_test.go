@@ -244,3 +244,20 @@ func TestLoginGetsASecretOfItsOwnAndKeepsThatOfAnEarlierVersion(t *testing.T) {
 	patch := rewire(t, input, "kafka:9092", loginFlag(t, plainLogin), "--full=false").succeeds()
 	expect(t, patch.pod("web", "spec", "volumes", 1), strings.TrimSuffix(volume, "]")+" secret:<nil>]")
 }
+
+func TestSuggestedLoginAsksForMountedCertificates(t *testing.T) {
+	const ca, certificate, key = "ssl.ca.location=FILL_IN", "ssl.certificate.location=FILL_IN", "ssl.key.location=FILL_IN"
+	suggest := func(source string, variables ...string) outcome {
+		container := env(append(variables, "KAFKA_URL=kafka:9092")...) + ", volumeMounts: [{name: v, mountPath: /pki}]"
+		return rewire(t, deployment("web", container, "volumes: [{name: v, "+source+": {}}]"), "kafka:9092").refuses()
+	}
+	const tls, sasl = "SECURITY_PROTOCOL=SSL", "SECURITY_PROTOCOL=SASL_SSL"
+
+	suggest("secret", tls, "ROOTS=/pki/a", "IDENTITY=/pki/b").says(ca, certificate, key, "may be in /pki")
+	suggest("csi", tls, "KAFKA_CA_FILE=/pki/ca.crt").says(certificate, key).neverSays(ca)
+	suggest("secret", tls, "KEYSTORE_PATH=/pki/user.pem").says(ca).neverSays(key)
+	suggest("configMap", sasl).says(ca).neverSays(key)
+	suggest("secret", sasl, "SSL_CERTIFICATE_LOCATION=/pki/b").says(key).neverSays(certificate)
+	suggest("secret", "SECURITY_PROTOCOL=SASL_PLAINTEXT").neverSays("location")
+	suggest("emptyDir", tls).neverSays("FILL_IN")
+}
