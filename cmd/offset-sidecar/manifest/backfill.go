@@ -143,6 +143,7 @@ func (j *backfillJob) chooseWorkload(c *subcommand.Invocation, file *manifestFil
 	for _, w := range all {
 		w.command = readCommandLine(c)
 		w.rewires = true
+		w.isBackfill = true
 		w.Upstream = config.Upstream.Seeds
 		w.upstreamFrom = upstreamFrom
 		w.choosePorts(config)

@@ -136,3 +136,11 @@ func TestBackfillRefusesWhatCannotWork(t *testing.T) {
 		refuses("runs a sidecar")
 	rewire(t, web, "kafka:9092", "--parts=4").refuses("--parts needs a range file")
 }
+
+// A Job runs once, in one environment.
+func TestBackfillDoesNotWarnOfOtherEnvironments(t *testing.T) {
+	direct := withEnvFrom + brokersInMap
+	backfill(t, direct, kafkaFlag, "--fail-on-warning").succeeds()
+	backfill(t, follow(t, direct, "SEEDS").stdout, "--fail-on-warning").succeeds().jobHas("--upstream=$(SEEDS)")
+	backfill(t, deployment("web", directEnv), "--upstream-from=KAFKA_BROKERS").succeeds().neverSays("overlay")
+}

@@ -13,6 +13,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// defaultImage is not published, so the notes ask for --image.
+const defaultImage = "offset-sidecar"
+
 // workloadKinds describes the supported kinds of workload.
 var workloadKinds = map[string]struct {
 	pods     []string // path to the pod template
@@ -54,7 +57,7 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.StringSliceFlag{Name: "name",
 			Usage: "select the workload in FILE with this `NAME` or KIND/NAME; may be repeated, " +
 				"and is required if FILE has a broker"},
-		&cli.StringFlag{Name: "image", Value: "offset-sidecar", Usage: "container `IMAGE` of the sidecar"},
+		&cli.StringFlag{Name: "image", Value: defaultImage, Usage: "container `IMAGE` of the sidecar"},
 		&cli.StringFlag{Name: "share-sidecars",
 			Usage: "use the cluster name, Service and Secrets of the workload `NAME`, as a canary must"},
 		&cli.StringFlag{Name: "requests", Usage: "`RESOURCES` that the sidecar requests, as in cpu=50m,memory=64Mi"},
@@ -249,6 +252,7 @@ func (w *workload) prepare(c *subcommand.Invocation, config *settings.Config, lo
 	}
 
 	w.noteWiring()
+	w.noteFixedValues()
 	w.noteSecurity()
 	w.noteNeighbours()
 	return nil

@@ -172,7 +172,7 @@ func (w *workload) noteNetworkPolicies() {
 		traffic = "both"
 	}
 	flags := "--default-deny " + traffic
-	if !w.Component {
+	if !w.Component && !w.IsForHelm() {
 		flags = "--full " + flags
 	}
 	w.warn("the NetworkPolicy %s may keep the sidecars from reaching each other. Pass %s.",

@@ -51,5 +51,10 @@ func printNotes(c *subcommand.Invocation, file *manifestFile, workloads []*workl
 		return exit.UsageError(errors.New("--fail-on-warning: there is a warning or a manual change above. " +
 			"Fix its cause, or remove that flag to accept it"))
 	}
+
+	namesFlag := func(w *workload) bool { return strings.Contains(w.notes, " --") || w.Image == defaultImage }
+	if isPostRenderer(c) && slices.ContainsFunc(workloads, namesFlag) {
+		fmt.Fprint(c.Stderr, helmFlagsHint)
+	}
 	return nil
 }

@@ -219,7 +219,6 @@ func (w *workload) noteWiring() {
 			"If one is the same cluster, add it to --upstream:\n%s", listMentions(others))
 	}
 	w.noteGuesses()
-	w.noteFixedValues()
 	w.noteUncertainChanges()
 	w.noteSideEffects()
 }
@@ -250,14 +249,11 @@ func (w *workload) noteGuesses() {
 	w.warn("the names %s are guesses, because the input does not show what is in %s. If the application reads "+
 		"another variable, it bypasses the sidecar. Name that variable with --upstream-from.",
 		strings.Join(settings.BootstrapEnvVars, ", "), strings.Join(names, " or "))
-	if len(configMaps) == 0 {
+	if len(configMaps) == 0 || w.IsForHelm() {
 		return
 	}
 
-	get := "kubectl get configmap " + strings.Join(configMaps, " ")
-	if w.Namespace != "" {
-		get += " -n " + w.Namespace
-	}
+	get := "kubectl get configmap " + strings.Join(configMaps, " ") + w.NamespaceFlag()
 	file := w.Name + "-live-config.yaml"
 	w.note("Or add the ConfigMap to the input, from your own file or from the cluster:\n  %s -o yaml > %s\n  %s",
 		get, file, w.command.withFile(file))

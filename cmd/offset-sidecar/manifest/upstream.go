@@ -159,6 +159,8 @@ func (w *workload) noteUpstreamVariable(s *setting, variables []*setting) {
 	case w.Component:
 		w.warn("%s is a literal. The component follows the base's or chart's value, but not an overlay's patch, "+
 			"which comes later. Such a patch must set it in the init container offset-sidecar instead.", s.name)
+	case w.IsForHelm() || w.isBackfill:
+		// Nothing patches the output later.
 	default:
 		w.note("The sidecar has the application's value of %s. If an overlay patches that variable, "+
 			"it must now do so in the init container offset-sidecar instead.", s.name)
@@ -237,20 +239,45 @@ func (w *workload) noteFixedUpstream(references []*mention) {
 		return
 	}
 
-	name := "VARIABLE"
+	every := "every overlay or environment"
+	if w.IsForHelm() {
+		every = "every release with this flag"
+	}
+	whatever := "its own settings say"
+	if len(references) > 0 {
+		whatever = references[0].setting.from.String() + " says"
+	}
+	fix := "Pass each environment its own."
+	if w.Component {
+		fix = "Give each Kafka cluster a component of its own."
+	}
+	if variables := w.brokersVariables(references); variables != "" {
+		fix = "To follow the application's variable for the brokers, run:\n  " +
+			w.command.without("upstream").with("upstream-from", variables).String()
+	}
+	w.warn("--upstream is a literal, so %s will reach %s, whatever %s. %s", every, w.upstreamArgument(), whatever, fix)
+}
+
+// brokersVariables returns a value for --upstream-from, or "" if no variable is known to hold just the brokers. It
+// prefers the variables among references.
+func (w *workload) brokersVariables(references []*mention) string {
+	names := map[mentionKind]string{}
 	for _, m := range slices.Backward(slices.Concat(references, w.changes())) {
 		isWholeValue := m.text() == strings.TrimSpace(m.setting.value)
-		if m.setting.kind == variable && m.kind == addressList && isWholeValue {
-			name = m.setting.name
+		if m.setting.kind == variable && isWholeValue {
+			names[m.kind] = m.setting.name
 		}
 	}
-	whatever := "its overlay"
-	if len(references) > 0 {
-		whatever = references[0].setting.from.String()
+
+	switch {
+	case names[addressList] != "":
+		return names[addressList]
+	case names[hostOnly] != "" && names[portOnly] != "":
+		return names[hostOnly] + ":" + names[portOnly]
+	case w.followedVariable():
+		return strings.NewReplacer("$(", "", ")", "").Replace(w.sidecarSetting("upstream"))
 	}
-	w.warn("--upstream is a literal, so every overlay or environment will reach %s, whatever %s says. "+
-		"To follow the application's variable for the brokers, run:\n  %s",
-		w.upstreamArgument(), whatever, w.command.without("upstream").with("upstream-from", name))
+	return ""
 }
 
 // followedVariable reports whether the sidecar of an earlier run takes its brokers from a variable.

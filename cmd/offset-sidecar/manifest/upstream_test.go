@@ -63,8 +63,14 @@ func TestBrokersInASecretAreCheckedButNotPrinted(t *testing.T) {
 func TestLiteralInPlaceOfAReferenceWarns(t *testing.T) {
 	const warning = "every overlay or environment will reach kafka:9092"
 	rewire(t, withEnvFrom+brokersInMap, "kafka:9092").succeeds(warning, "--rewire --upstream-from SEEDS\n")
-	rewire(t, withEnvFrom, "kafka:9092").succeeds(warning, "--upstream-from VARIABLE\n")
-	rewire(t, follow(t, withEnvFrom, "SEEDS").stdout, "kafka:9092").succeeds(warning)
+	rewire(t, withEnvFrom, "kafka:9092").succeeds(warning, "each environment its own").neverSays("VARIABLE")
+	rewire(t, follow(t, withEnvFrom, "SEEDS").stdout, "kafka:9092").succeeds(warning, "--upstream-from SEEDS\n")
+	rewire(t, withEnvFrom+document("ConfigMap", "c", "data: {KAFKA_HOST: kafka, KAFKA_PORT: '9092'}"), "kafka:9092").
+		succeeds(warning, "--upstream-from KAFKA_HOST:KAFKA_PORT\n")
+	for _, container := range []string{"args: ['--brokers=kafka:9092']", env("KAFKA_URL=PLAINTEXT://kafka:9092")} {
+		rewire(t, deployment("web", container), "kafka:9092", "--full=false", "--component", t.TempDir()).
+			succeeds(warning, "a component of its own").neverSays("--upstream-from")
+	}
 	rewire(t, client, "kafka:9092").succeeds().neverSays(warning)
 
 	twoKeys := document("ConfigMap", "c", "data: {SEEDS: 'kafka:9092', AUDIT: 'kafka:9092'}")

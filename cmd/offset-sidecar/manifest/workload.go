@@ -45,6 +45,7 @@ type workload struct {
 	Elects       bool   // whether they use that topic
 
 	rewires           bool // --rewire
+	isBackfill        bool // --backfill
 	addsProbe         bool // --liveness-probe
 	checksACLs        bool // --client-acls upstream
 	requiresImport    bool // whether groups fail if the sidecar cannot read their offsets in Kafka
