@@ -89,6 +89,8 @@ func (m *Machine) explainNoJoin() string {
 		return "its output should say why. If a port or a file is taken, derive another from OFFSET_SIDECAR_WORKER"
 	case m.sawConnection:
 		return "it connected, but neither joined nor fetched. If its consumer has an address of its own, " + bypassWarning
+	case !m.task.SeesExit:
+		return "it made no connection to the worker; " + bypassWarning
 	}
 	return "it made no connection to the worker. A container needs the host's network, and the variable passed in. " +
 		"Otherwise " + bypassWarning

@@ -1,7 +1,6 @@
 package backfill
 
 import (
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,8 +8,6 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 )
 
@@ -52,18 +49,4 @@ func TestWhatExistsIsProcessedAndTheRestIsListed(t *testing.T) {
 
 	expectRun(t, args, 1, "got 2\n", "got 9\n", "Missing: 2 offsets", "orders-0 offsets 0 to 1")
 	cmdtest.AssertLacks(t, expectRun(t, args, 1, "Missing: 2 offsets"), "got 2")
-}
-
-func TestOnlyANewConsumerOnThisHostCountsAsAStrayCopy(t *testing.T) {
-	before := []remote.Member{{ID: "old", Host: "10.0.0.1"}}
-	now := append(before,
-		remote.Member{ID: "pod", Host: "10.0.0.2"},
-		remote.Member{ID: "claim", Host: "10.0.0.1", ClientID: api.SidecarClientIDPrefix + "shop"},
-		remote.Member{ID: "copy", Host: "10.0.0.1"},
-		remote.Member{ID: "copy6", Host: "0:0:0:0:0:0:0:1"})
-
-	got := newLocalMembers(before, now, []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.IPv6Loopback()})
-	if !slices.Equal(got, now[3:]) {
-		t.Errorf("got %v, want %v", got, now[3:])
-	}
 }

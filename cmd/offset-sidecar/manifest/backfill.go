@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
@@ -25,6 +26,8 @@ const (
 	maxRangeFileBytes = 1_000_000
 	// maxJobPrefix keeps a pod's host name, which ends with its index, within 63 characters.
 	maxJobPrefix = 38
+	// minStartTimeout leaves the time to pull a large image.
+	minStartTimeout = 5 * time.Minute
 )
 
 // workerSettings are the settings of 'run' that a worker has too, besides its addresses and its login.
@@ -62,6 +65,8 @@ type backfillJob struct {
 	Parts, Completions, Workers int
 	// CheckArgs are the flags of 'worker check', and RunArgs those that 'worker run' has besides.
 	CheckArgs, RunArgs []string
+	// StartTimeout is how long the application's containers may take to start, after its init containers.
+	StartTimeout time.Duration
 }
 
 // printBackfill implements 'manifest --backfill'.
@@ -77,6 +82,9 @@ func printBackfill(c *subcommand.Invocation, file *manifestFile, config *setting
 		return exit.UsageError(err)
 	}
 	if err := job.checkIsolation(c.Bool("assume-rewired")); err != nil {
+		return exit.UsageError(err)
+	}
+	if err := job.checkPodResources(); err != nil {
 		return exit.UsageError(err)
 	}
 
@@ -127,6 +135,7 @@ func (j *backfillJob) readRanges(c *subcommand.Invocation) error {
 	j.Completions = len(j.Ranges.Ranges.Slice(j.Parts))
 	j.Workers = min(cmp.Or(c.Int("workers"), j.Parts), j.Completions)
 	j.CheckArgs = options.Args()
+	j.StartTimeout = max(minStartTimeout, options.JoinTimeout)
 	return nil
 }
 

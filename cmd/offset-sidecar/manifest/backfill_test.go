@@ -71,7 +71,7 @@ func TestBackfillJobSharesNothingWithProduction(t *testing.T) {
 		jobLacks("app: web", "kind: Service", "Deployment", "hostPort", "livenessProbe", "subdomain", "AntiAffinity", "peers")
 
 	want := "[map[name:KAFKA_BROKERS value:127.0.0.1:19092] map[name:GROUP value:web]]"
-	if got := o.job("spec", "template", "spec", "initContainers", 3, "env"); got != want {
+	if got := o.job("spec", "template", "spec", "initContainers", 4, "env"); got != want {
 		t.Errorf("the application's variables are %s, want %s", got, want)
 	}
 	if name := o.job("metadata", "name"); name == backfill(t, input, kafkaFlag, "--parts=5").job("metadata", "name") {
@@ -143,4 +143,36 @@ func TestBackfillDoesNotWarnOfOtherEnvironments(t *testing.T) {
 	backfill(t, direct, kafkaFlag, "--fail-on-warning").succeeds()
 	backfill(t, follow(t, direct, "SEEDS").stdout, "--fail-on-warning").succeeds().jobHas("--upstream=$(SEEDS)")
 	backfill(t, deployment("web", directEnv), "--upstream-from=KAFKA_BROKERS").succeeds().neverSays("overlay")
+}
+
+func TestBackfillStartsTheConsumerLastAndGuardsItsStart(t *testing.T) {
+	input := deployment("web", directEnv+", resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]}, {name: sql-proxy",
+		"initContainers: [{name: migrate}]")
+	backfill(t, input, kafkaFlag).succeeds().
+		jobHas("containerName: offset-sidecar-guard", "$(POD_NAME) -c web").
+		jobHas("- run", "name: migrate", "name: offset-sidecar-guard", "--timeout=5m0s", "name: sql-proxy", "name: web").
+		jobLacks("resizePolicy", "activeDeadlineSeconds")
+	backfill(t, input, kafkaFlag, "--join-timeout=20m").succeeds().jobHas("--timeout=20m0s")
+}
+
+func TestBackfillPodsAreNotEvictedAndOutliveNoAgent(t *testing.T) {
+	annotations := func(given string) string {
+		input := strings.Replace(deployment("web", directEnv), "{labels:", "{annotations: {"+given+"}, labels:", 1)
+		result := backfill(t, input, kafkaFlag, "--fail-on-warning").succeeds()
+		return strings.ReplaceAll(result.job("spec", "template", "metadata", "annotations"), "vault.hashicorp.com/", "")
+	}
+	const evict, stay = "cluster-autoscaler.kubernetes.io/safe-to-evict", "karpenter.sh/do-not-disrupt:true"
+
+	expect(t, annotations(evict+`: "true", karpenter.sh/do-not-disrupt: "false"`), "map["+stay+"]")
+	expect(t, annotations(evict+`: "false"`), "map["+evict+":false "+stay+"]")
+	expect(t, annotations(vaultInject+`: "false"`), "map["+stay+" agent-inject:false]")
+	expect(t, annotations(vaultInject+`: "true", vault.hashicorp.com/agent-init-first: "false"`),
+		"map["+stay+" agent-init-first:true agent-inject:true agent-pre-populate:true agent-pre-populate-only:true]")
+}
+
+func TestBackfillRefusesAPodThatHasNoRoomForTheWorker(t *testing.T) {
+	with := func(resources string) string { return deployment("web", directEnv, "resources: "+resources) }
+	backfill(t, with("{limits: {memory: 200Mi}}"), kafkaFlag).refuses("200Mi, which is below the worker's limit", "--limits")
+	backfill(t, with("{limits: {memory: 200Mi}}"), kafkaFlag, "--limits=memory=128Mi", "--fail-on-warning").succeeds()
+	backfill(t, with("{requests: {cpu: 60m}}"), kafkaFlag).refuses("request 70m")
 }

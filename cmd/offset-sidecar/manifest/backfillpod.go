@@ -3,6 +3,7 @@ package manifest
 import (
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -18,6 +19,12 @@ var platformLabels = []string{
 // productionPodFields tie a pod to the workload's other pods, to its Service, or to its usual duration.
 var productionPodFields = []string{
 	"hostname", "subdomain", "readinessGates", "topologySpreadConstraints", "activeDeadlineSeconds",
+}
+
+// productionContainerFields are dropped from the application's containers. To its probes, a consumer whose partitions
+// are paused may look broken. Kubernetes rejects the policies in a Job's native sidecar.
+var productionContainerFields = []string{
+	"startupProbe", "livenessProbe", "readinessProbe", "resizePolicy", "restartPolicyRules",
 }
 
 // objects returns the ConfigMap and the Job. It uses up the workload's pod template.
@@ -36,7 +43,7 @@ func (j *backfillJob) objects() []*yaml.Node {
 	}
 	j.rewire(&yaml.Node{Kind: yaml.MappingNode})
 
-	j.arrangeContainers(workers, nodeAt(parts, "main"))
+	j.arrangeContainers(workers, nodeAt(parts, "guard"), nodeAt(parts, "main"))
 	j.arrangeVolumes(items(parts, "volumes"))
 	j.detachFromProduction()
 
@@ -48,20 +55,42 @@ func (j *backfillJob) objects() []*yaml.Node {
 }
 
 // arrangeContainers makes the application's containers native sidecars, which Kubernetes stops when main has exited.
-func (j *backfillJob) arrangeContainers(workers []*yaml.Node, main *yaml.Node) {
-	for _, container := range items(j.spec(), "containers") {
+func (j *backfillJob) arrangeContainers(workers []*yaml.Node, guard, main *yaml.Node) {
+	application := j.inStartOrder()
+	for _, container := range application {
 		merge(container, mapping("restartPolicy", textNode("Always")))
 
-		// To its probes, a consumer whose partitions are paused may look broken.
-		for _, probe := range []string{"startupProbe", "livenessProbe", "readinessProbe"} {
-			deleteKey(container, probe)
+		// The log of a crash can be gone when the pod has ended, but the pod's status keeps this message.
+		merge(container, mapping("terminationMessagePolicy", textNode("FallbackToLogsOnError")))
+		for _, field := range productionContainerFields {
+			deleteKey(container, field)
 		}
 	}
 
-	all := slices.Insert(j.containers(), len(j.earlyContainers()), workers...)
+	initContainers := filter(j.containers(), func(c *yaml.Node) bool { return !slices.Contains(application, c) })
+	for _, container := range initContainers {
+		deleteKey(container, "resizePolicy")
+	}
+	initContainers = slices.Insert(initContainers, len(j.earlyContainers()), workers...)
+
+	all := slices.Concat(initContainers, []*yaml.Node{guard}, application)
 	merge(j.spec(), mapping("restartPolicy", textNode("Never")))
 	*listAt(j.spec(), "initContainers") = yaml.Node{Kind: yaml.SequenceNode, Content: all}
 	*listAt(j.spec(), "containers") = yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{main}}
+}
+
+// inStartOrder returns the application's containers with the consumers last. Native sidecars stop in reverse order, so
+// a helper then runs for as long as they do.
+func (j *backfillJob) inStartOrder() []*yaml.Node {
+	consumers := j.consumers()
+	helpers := filter(items(j.spec(), "containers"), func(c *yaml.Node) bool { return !slices.Contains(consumers, c) })
+	return slices.Concat(helpers, consumers)
+}
+
+// Consumer returns the name of the container whose log would show a crash.
+func (j *backfillJob) Consumer() string {
+	containers := j.inStartOrder()
+	return text(containers[len(containers)-1], "name")
 }
 
 // arrangeVolumes adds the worker's volumes, drops those of the input's sidecar, and replaces a StatefulSet's claims.
@@ -131,16 +160,17 @@ func (j *backfillJob) copyMetadata(metadata *yaml.Node) {
 	for _, field := range []string{"labels", "annotations"} {
 		for key, value := range pairs(nodeAt(original, field)) {
 			isDropped := field == "labels" && !slices.Contains(platformLabels, key)
-			if isDropped || key == evictableVolumes {
+			if isDropped || concernsEviction(key, value.Value) {
 				continue
 			}
 			merge(metadata, mapping(field, mapping(key, value)))
 
-			if strings.HasSuffix(key, "inject") && value.Value != "false" && value.Value != "disabled" {
+			if key != vaultInject && strings.HasSuffix(key, "inject") && value.Value != "false" && value.Value != "disabled" {
 				j.warn("%s may add a container. Unless that is a native sidecar, the pods will never finish.", key)
 			}
 		}
 	}
+	j.configureVault(nodeAt(metadata, "annotations"))
 
 	for _, policy := range j.objectsOfKind("NetworkPolicy") {
 		selector := nodeAt(policy, "spec", "podSelector")
@@ -150,4 +180,24 @@ func (j *backfillJob) copyMetadata(metadata *yaml.Node) {
 				text(policy, "metadata", "name"))
 		}
 	}
+}
+
+// concernsEviction reports whether an annotation could let an autoscaler evict a part.
+func concernsEviction(key, value string) bool {
+	isSafeToEvict := key == "cluster-autoscaler.kubernetes.io/safe-to-evict" && value != "false"
+	return isSafeToEvict || key == evictableVolumes || key == "karpenter.sh/do-not-disrupt"
+}
+
+const vaultInject = "vault.hashicorp.com/agent-inject"
+
+// configureVault makes Vault's injector write the secrets before the application starts, and add no agent that would
+// outlive the part.
+func (j *backfillJob) configureVault(annotations *yaml.Node) {
+	if isInjected, _ := strconv.ParseBool(text(annotations, vaultInject)); !isInjected {
+		return
+	}
+	for _, name := range []string{"agent-init-first", "agent-pre-populate", "agent-pre-populate-only"} {
+		merge(annotations, mapping("vault.hashicorp.com/"+name, textNode("true")))
+	}
+	j.note("Vault's agent runs only before the application starts, so it renews no secret and is no proxy for it.")
 }

@@ -6,30 +6,32 @@
 //
 // # Files
 //
-//	manifest.go      the command
-//	input.go         reading files and folders
-//	output.go        printing documents, each in its author's style
-//	layout.go        keeping the lines of an object that have not changed
-//	component.go     the patches of a Kustomize component
-//	componentdir.go  its files, with component.tmpl
-//	report.go        notes and warnings
-//	known.go         the table of the names, images and addresses that are recognized
-//	selection.go     which workloads get a sidecar
-//	workload.go      the sidecar's settings
-//	sidecar.tmpl     the YAML that is added, and the user's next steps
-//	application.go   the application's containers and ports, and the sidecar's place among them
-//	setting.go       a container's variables, arguments and mounted files
-//	mention.go       finding addresses and protocols in those settings
-//	clusters.go      which cluster each address and protocol belongs to
-//	upstream.go      --upstream-from, and the warnings about a literal --upstream
-//	rewire.go        pointing those of the upstream cluster at the sidecar
-//	sideeffects.go   other connections that share a rewired protocol or variable
-//	security.go      whether the sidecar needs a login, and a properties file for it
-//	login.go         giving the sidecar the variables and mounts that its login needs
-//	neighbours.go    autoscalers, network policies and other things that the sidecar affects
-//	resources.go     the pod's CPU and memory
-//	liveness.go      --liveness-probe
-//	command.go       the corrected command line in a refusal
+//	manifest.go        the command
+//	input.go           reading files and folders
+//	output.go          printing documents, each in its author's style
+//	layout.go          keeping the lines of an object that have not changed
+//	component.go       the patches of a Kustomize component
+//	componentdir.go    its files, with component.tmpl
+//	componentnotes.go  what it may change in an overlay
+//	report.go          notes and warnings
+//	known.go           the table of the names, images and addresses that are recognized
+//	selection.go       which workloads get a sidecar
+//	workload.go        the sidecar's settings
+//	sidecar.tmpl       the YAML that is added, and the user's next steps
+//	application.go     the application's containers and ports, and the sidecar's place among them
+//	setting.go         a container's variables, arguments and mounted files
+//	mention.go         finding addresses and protocols in those settings
+//	clusters.go        which cluster each address and protocol belongs to
+//	upstream.go        --upstream-from, and the warnings about a literal --upstream
+//	rewire.go          pointing those of the upstream cluster at the sidecar
+//	sideeffects.go     other connections that share a rewired protocol or variable
+//	security.go        whether the sidecar needs a login, and a properties file for it
+//	login.go           giving the sidecar the variables and mounts that its login needs
+//	neighbours.go      autoscalers, network policies and other things that the sidecar affects
+//	resources.go       the pod's CPU and memory
+//	liveness.go        --liveness-probe
+//	command.go         the corrected command line in a refusal
+//	helm.go            that command line and the namespace, for a user of Helm
 //
 // With --backfill it prints a Job instead:
 //

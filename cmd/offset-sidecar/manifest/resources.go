@@ -13,18 +13,13 @@ import (
 // checkPodResources returns an error if Kubernetes would reject the pod because the sidecar does not fit into its
 // spec.resources. It warns if the sidecar could take memory that the application needs.
 func (w *workload) checkPodResources() error {
-	pod := nodeAt(w.spec(), "resources")
 	for _, resource := range []string{"cpu", "memory"} {
-		needed := w.peak(resource, "requests", w.Requests[resource])
-		for _, field := range []string{"requests", "limits"} {
-			if amount := text(pod, field, resource); amount != "" && thousandths(amount) < needed {
-				return fmt.Errorf("the pods of %s have spec.resources.%s.%s: %s, but with the sidecar's %s their "+
-					"containers request %s. Raise it to that, or lower the sidecar's --requests",
-					w, field, resource, amount, w.Requests[resource], formatQuantity(resource, needed))
-			}
+		if err := w.checkRequests(resource, w.Requests[resource]); err != nil {
+			return err
 		}
 	}
 
+	pod := nodeAt(w.spec(), "resources")
 	limit := text(pod, "limits", "memory")
 	hasNoLimit := func(container *yaml.Node) bool { return text(container, "resources", "limits", "memory") == "" }
 	isShared := slices.ContainsFunc(items(w.spec(), "containers"), hasNoLimit)
@@ -32,6 +27,43 @@ func (w *workload) checkPodResources() error {
 	if limit != "" && (isShared || isExceeded) {
 		w.warn("the sidecar may use up to %s of the pod's spec.resources.limits.memory, which is %s. "+
 			"Check that this leaves enough for the application.", w.Limits["memory"], limit)
+	}
+	return nil
+}
+
+// checkPodResources returns an error if Kubernetes would reject the Job because its own containers do not fit into the
+// pod's spec.resources.
+func (j *backfillJob) checkPodResources() error {
+	const observers = 2
+	for _, resource := range []string{"cpu", "memory"} {
+		limit := text(j.spec(), "resources", "limits", resource)
+		if limit != "" && thousandths(limit) < thousandths(j.Limits[resource]) {
+			return fmt.Errorf("the pods of %s have spec.resources.limits.%s: %s, which is below the worker's limit of %s. "+
+				"Raise it in the input, or lower the worker's with --limits", j, resource, limit, j.Limits[resource])
+		}
+
+		added := thousandths(j.Requests[resource]) + observers*thousandths(j.ObserverRequests()[resource])
+		if err := j.checkRequests(resource, formatQuantity(resource, added)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ObserverRequests returns the requests of 'worker guard' and 'worker wait'.
+func (*backfillJob) ObserverRequests() map[string]string {
+	return map[string]string{"cpu": "10m", "memory": "16Mi"}
+}
+
+// checkRequests returns an error if the pod's spec.resources do not cover its containers and an added request.
+func (w *workload) checkRequests(resource, added string) error {
+	needed := w.peak(resource, "requests", added)
+	for _, field := range []string{"requests", "limits"} {
+		if amount := text(w.spec(), "resources", field, resource); amount != "" && thousandths(amount) < needed {
+			return fmt.Errorf("the pods of %s have spec.resources.%s.%s: %s, but with the sidecar's %s their "+
+				"containers request %s. Raise it to that, or lower the sidecar's --requests",
+				w, field, resource, amount, added, formatQuantity(resource, needed))
+		}
 	}
 	return nil
 }

@@ -60,6 +60,7 @@ type attempt struct {
 	filter      *filter.Filter
 	sidecar     Sidecar
 	application *application // nil unless a child is running
+	pod         *podState    // nil if there is a command
 	status      Status       // the last one written
 }
 
@@ -88,6 +89,9 @@ func run(c *subcommand.Invocation, open Opener) error {
 		return err
 	}
 	a.startMachine(ctx, decoder, c.Stderr)
+	if len(a.command) == 0 {
+		a.watchProduction(ctx)
+	}
 	if err := a.openSidecar(ctx, open, c.Stderr); err != nil {
 		return err
 	}
@@ -303,6 +307,9 @@ func (a *attempt) report() {
 	status := Status{Progress: a.filter.Progress(), Written: time.Now(), HTTP: a.sidecar.HTTPAddr()}
 	if a.application != nil {
 		status.ProcessGroup = a.application.Process.Pid
+	}
+	if a.pod != nil {
+		a.completeStatus(&status)
 	}
 	if status.Phase != a.status.Phase {
 		a.sidecar.Logger().Info("backfill part entered a phase", "group", a.Group, "part", a.index, "phase", status.Phase)

@@ -46,6 +46,13 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 	stateFlag := []cli.Flag{&cli.StringFlag{
 		Name: "state-dir", Usage: "`DIR` that 'worker run' and 'worker wait' share; use a new one for each attempt",
 	}}
+	waitFlags := []cli.Flag{&cli.StringFlag{
+		Name: "logs", Value: "POD -c CONTAINER", Usage: "`ARGUMENTS` of 'kubectl logs' for the application, to print after a crash",
+	}}
+	guardFlags := []cli.Flag{
+		&cli.DurationFlag{Name: "timeout", Value: 5 * time.Minute, Usage: "`TIME` within which 'worker wait' must start"},
+		&cli.StringFlag{Name: "evict-dir", Usage: "`DIR` of an emptyDir volume with a sizeLimit of 1Mi"},
+	}
 
 	return subcommand.CommandGroup("worker", "run one part of a backfill; 'backfill' and 'manifest --backfill' use this",
 		p.NewCommand("check FILE",
@@ -58,7 +65,10 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 			subcommand.Flags("run", slices.Concat(SharedSettings, listenSettings)...)),
 		p.NewCommand("wait",
 			"wait for the result of 'worker run'; exits with 1 if the part should be run again, or 4 if that is useless",
-			waitForResult, stateFlag))
+			waitForResult, stateFlag, waitFlags),
+		p.NewCommand("guard",
+			"in a pod, run until SIGTERM, and have the pod evicted if 'worker wait' does not start; then exits with 4",
+			guard, stateFlag, guardFlags))
 }
 
 // SplitArgs returns the range file on a command line, and the command after "--", which may be empty.

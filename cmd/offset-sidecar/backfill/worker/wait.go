@@ -15,8 +15,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
-// reportInterval is how often 'worker wait' prints progress within a phase.
-const reportInterval = 10 * time.Second
+const (
+	// reportInterval is how often 'worker wait' prints progress within a phase.
+	reportInterval = 10 * time.Second
+	// joinWarning is how long an application may take to join before 'worker wait' warns.
+	joinWarning = 15 * time.Second
+)
 
 // waitForResult implements 'worker wait'.
 func waitForResult(c *subcommand.Invocation) error {
@@ -31,6 +35,7 @@ func waitForResult(c *subcommand.Invocation) error {
 	}
 
 	var reported Status
+	hasWarned := false
 	began := time.Now()
 	for {
 		status, err := ReadStatus(dir)
@@ -42,8 +47,15 @@ func waitForResult(c *subcommand.Invocation) error {
 			reported = status
 		}
 
+		if status.Phase == part.Joining && time.Since(began) >= joinWarning && !hasWarned {
+			hasWarned = true
+			fmt.Fprintf(c.Stdout, "Warning: after %v, the application has not connected to its worker as a consumer of "+
+				"the part. Unless it is still starting, it may be in production's group: check that, and delete the Job.\n",
+				joinWarning)
+		}
+
 		if status.Phase.IsFinal() {
-			return exitError(status.Failure)
+			return reportResult(c, status)
 		}
 		if min(time.Since(began), time.Since(status.Written)) > MaxSilence {
 			return fmt.Errorf("'worker run' has not written to --state-dir %s for %v; see its log", dir, MaxSilence)
@@ -55,6 +67,24 @@ func waitForResult(c *subcommand.Invocation) error {
 		case <-time.After(observeInterval):
 		}
 	}
+}
+
+// reportResult returns a part's result. After a failure it prints what is left to do, and where a crash would show.
+func reportResult(c *subcommand.Invocation, status Status) error {
+	failure := status.Failure
+	if failure == nil {
+		return nil
+	}
+	if !failure.IsPermanent() && status.Unfinished != nil {
+		fmt.Fprintf(c.Stdout, "Unfinished ranges of this part: %s\n", status.Unfinished)
+	}
+
+	hasLostConsumer := failure.Cause == part.Interrupted && failure.Position != ""
+	if hasLostConsumer || failure.Cause == part.NotJoined {
+		failure.Message += ". The application may have crashed. Kubernetes then restarts it, so its log shows only the " +
+			"last run; for the crash, see 'kubectl logs --previous " + c.String("logs") + "' or 'kubectl describe pod'"
+	}
+	return exitError(failure)
 }
 
 func printStatus(w io.Writer, status, previous Status) {

@@ -1,0 +1,186 @@
+package worker
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/daemon"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+)
+
+// pod runs the containers of a Job's pod on a host of the fake network.
+type pod struct {
+	t     *testing.T
+	host  *memnet.Host
+	dir   string
+	kafka string
+}
+
+// container is a running 'worker' subcommand.
+type container struct {
+	t       *testing.T
+	output  syncbuf.Buffer
+	signals chan os.Signal
+	exited  chan struct{}
+	code    int
+}
+
+func newPod(t *testing.T) *pod {
+	return &pod{t: t, host: memnet.Local(t), dir: t.TempDir()}
+}
+
+func (p *pod) start(args ...string) *container {
+	c := &container{t: p.t, signals: make(chan os.Signal, 1), exited: make(chan struct{})}
+	open := func(config *settings.Config, _ io.Writer) (Sidecar, error) {
+		return daemon.Open(config, slog.New(slog.DiscardHandler))
+	}
+	program := &subcommand.Program{
+		Subcommands: func(p *subcommand.Program) []*cli.Command { return []*cli.Command{Command(p, open)} },
+		Stdout:      &c.output,
+		Stderr:      &c.output,
+		Lookup:      func(string) (string, bool) { return "", false },
+		Environ:     func() []string { return nil },
+		Signals:     c.signals,
+		Net:         p.host.Net(),
+	}
+	go func() {
+		defer close(c.exited)
+		c.code = program.Run(slices.Concat([]string{"offset-sidecar", "worker"}, args, []string{"--state-dir", p.dir}))
+	}()
+	p.t.Cleanup(c.stop)
+	return c
+}
+
+func (c *container) stop() {
+	select {
+	case c.signals <- syscall.SIGTERM:
+	default:
+	}
+	<-c.exited
+}
+
+// expect waits for the container to exit.
+func (c *container) expect(code int, texts ...string) {
+	c.t.Helper()
+	<-c.exited
+	isMissing := func(text string) bool { return !strings.Contains(c.output.String(), text) }
+	if c.code != code || slices.ContainsFunc(texts, isMissing) {
+		c.t.Errorf("exit code %d, want %d and %q:\n%s", c.code, code, texts, c.output.String())
+	}
+}
+
+const workerAddr = "127.0.0.1:19092"
+
+var billingPart = rangefile.File{Group: "billing", Ranges: rangefile.Ranges{{Topic: "t", Start: 5, Stop: 15}}}
+
+// startWorker starts a broker and the pod's worker, and then 'worker wait', which it returns.
+func (p *pod) startWorker() *container {
+	p.kafka = cmdtest.FakeKafka(p.t).ListenAddrs()[0]
+	cmdtest.Produce(p.t, p.kafka, "t", 0, 20)
+	p.start("run", cmdtest.File(p.t, "gap.json", string(billingPart.Encode())), "--upstream", p.kafka, "--listen", workerAddr)
+	wait.NoError(p.t, func() error {
+		_, err := ReadStatus(p.dir)
+		return err
+	})
+	return p.start("wait", "--logs", "pod-7 -c app")
+}
+
+func consumer(t *testing.T, addr string, options ...kgo.Opt) *kgo.Client {
+	return cmdtest.Client(t, addr, append(options, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("t"))...)
+}
+
+func TestPodStopsAnApplicationThatJoinsProduction(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		p := newPod(t)
+		main := p.startWorker()
+		consumer(t, p.kafka).PollRecords(t.Context(), 1)
+		joinedAt := time.Now()
+
+		main.expect(exitPermanent, "in this pod has joined production's group billing")
+		if took := time.Since(joinedAt); took > time.Second {
+			t.Errorf("the application ran for %v", took)
+		}
+	})
+}
+
+func TestPodWarnsEarlyOfAnApplicationThatDoesNotJoin(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		main := newPod(t).startWorker()
+		time.Sleep(joinWarning + time.Second)
+		if !strings.Contains(main.output.String(), "has not connected to its worker") {
+			t.Errorf("no warning in:\n%s", main.output.String())
+		}
+		main.expect(exitPermanent, "made no connection", "may have crashed")
+		cmdtest.AssertLacks(t, main.output.String(), "host's network", "Unfinished")
+	})
+}
+
+func TestPodNamesACrashAndItsUnfinishedRanges(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		p := newPod(t)
+		main := p.startWorker()
+		application := consumer(t, workerAddr, kgo.DisableAutoCommit())
+		records := application.PollRecords(t.Context(), 3).Records()
+		if err := application.CommitRecords(context.Background(), records...); err != nil {
+			t.Fatal(err)
+		}
+		application.Close()
+		main.expect(1, "may have crashed", "'kubectl logs --previous pod-7 -c app'")
+
+		_, line, _ := strings.Cut(main.output.String(), "Unfinished ranges of this part: ")
+		line, _, _ = strings.Cut(line, "\n")
+		rest, err := rangefile.Read(cmdtest.File(t, "rest.json", line))
+		if err != nil || rest.Group != "billing" || rest.Ranges.Count() != 10 {
+			t.Errorf("got %v (%v), want the whole part, because a commit before a crash proves nothing", rest, err)
+		}
+	})
+}
+
+func TestGuardHasOnlyAPodEvictedThatHasNotStartedInTime(t *testing.T) {
+	for name, hasStarted := range map[string]bool{"started": true, "pending": false} {
+		memnet.Run(t, name, func(t *testing.T) {
+			p := newPod(t)
+			volume := t.TempDir()
+			isOverLimit := func() bool {
+				info, err := os.Stat(filepath.Join(volume, "overflow"))
+				return err == nil && info.Size() > 1<<20
+			}
+
+			guard := p.start("guard", "--evict-dir", volume)
+			time.Sleep(5*time.Minute - time.Second)
+			if isOverLimit() {
+				t.Fatal("the volume was filled before the timeout")
+			}
+			if hasStarted {
+				p.start("wait")
+			}
+			time.Sleep(24 * time.Hour)
+			guard.stop()
+
+			if isOverLimit() == hasStarted {
+				t.Errorf("the volume is over its limit: %v", isOverLimit())
+			}
+			if hasStarted {
+				guard.expect(0)
+			} else {
+				guard.expect(exitPermanent, "did not start within 5m0s", "--join-timeout")
+			}
+		})
+	}
+}
