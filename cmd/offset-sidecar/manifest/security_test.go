@@ -238,7 +238,7 @@ func TestLoginGetsASecretOfItsOwnAndKeepsThatOfAnEarlierVersion(t *testing.T) {
 	input := deployment("web", directEnv, "volumes: [{name: offset-sidecar-kafka, secret: {secretName: web-kafka}}]")
 	result := rewire(t, input, "kafka:9092", loginFlag(t, plainLogin)).
 		succeeds("create secret generic web-sidecars-login").neverSays("web-kafka")
-	expect(t, result.pod("web", "spec", "volumes", 1), volume)
+	expect(t, result.pod("web", "spec", "volumes", 0), volume)
 
 	// A volume cannot have two sources, and 'kubectl patch' would keep the old one.
 	patch := rewire(t, input, "kafka:9092", loginFlag(t, plainLogin), "--full=false").succeeds()

@@ -130,3 +130,8 @@ func TestStrictReadinessDoesNotDelayTheApplication(t *testing.T) {
 		}
 	}
 }
+
+func TestFullOutputKeepsThePositionsOfVolumes(t *testing.T) {
+	result := rewire(t, deployment("web", directEnv, "volumes: [{name: cache}]"), "kafka:9092").succeeds()
+	expect(t, result.fields("name", "volumes"), "[cache offset-sidecar]")
+}

@@ -177,8 +177,8 @@ func equal(a, b *yaml.Node) bool {
 	return a.Value == b.Value && a.ShortTag() == b.ShortTag() && slices.EqualFunc(a.Content, b.Content, equal)
 }
 
-// merge applies patch like 'kubectl patch', except that it prepends new list items, so that the sidecar starts before
-// init containers that may need it.
+// merge applies patch like 'kubectl patch', except that it appends new list items, so that the others keep their
+// positions.
 func merge(object, patch *yaml.Node) {
 	object.Style &^= yaml.FlowStyle // flow style cannot hold the patch's comments
 	for i := 0; i < len(patch.Content); i += 2 {
@@ -198,7 +198,7 @@ func merge(object, patch *yaml.Node) {
 				if j := slices.IndexFunc(old.Content, same); j >= 0 {
 					old.Content[j] = item
 				} else {
-					old.Content = slices.Insert(old.Content, 0, item)
+					old.Content = append(old.Content, item)
 				}
 			}
 		}
