@@ -105,7 +105,12 @@ func join(lines []logLine) string {
 
 // try runs a program and returns its stdout. The error includes its stderr.
 func (a *app) try(stdin, program string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*wait.Timeout)
+	return a.tryFor(2*wait.Timeout, stdin, program, args...)
+}
+
+// tryFor is like try, with another time limit.
+func (a *app) tryFor(limit time.Duration, stdin, program string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	var stderr bytes.Buffer

@@ -25,11 +25,27 @@ func (a *app) startBackfill(workload, ranges string, flags ...string) string {
 	return strings.Fields(a.run(yaml, "kubectl", "-n", a.namespace, "create", "-f", "-", "-o", "name"))[1]
 }
 
+// jobCommand runs the guide's command that contains a text, for a Job.
+func (a *app) jobCommand(job, text, dir string) (string, error) {
+	a.t.Helper()
+	blocks := a.pageBlocks("backfill.md", "On Kubernetes")
+	command := blocks[slices.IndexFunc(blocks, func(block string) bool { return strings.Contains(block, text) })]
+	command = strings.NewReplacer("NAME", filepath.Base(job), "kubectl", "kubectl -n "+a.namespace, "index=3", "index=0").
+		Replace(command)
+	return a.tryFor(10*time.Minute, "", "env", "-C", dir, "bash", "-c", command)
+}
+
 // backfillSucceeds waits for a Job's result, and reports whether that is a success.
 func (a *app) backfillSucceeds(job string) bool {
 	a.t.Helper()
-	a.kubectl("wait", job, "--for=jsonpath={.status.conditions[0].status}=True", "--timeout=24h")
-	_, err := a.try("", "kubectl", "-n", a.namespace, "wait", job, "--for=condition=Complete")
+	result, err := a.jobCommand(job, "until result", ".")
+	want := "Complete\n"
+	if err != nil {
+		want = "Failed\n"
+	}
+	if result != want {
+		a.t.Fatalf("the guide's command printed %q and returned %v", result, err)
+	}
 	return err == nil
 }
 
@@ -144,15 +160,18 @@ func TestBackfillOfAWindowWithoutSidecars(t *testing.T) {
 	}
 }
 
+// writtenRanges returns a range file with all of the topic's records, once it has enough.
+func (a *app) writtenRanges(group string, atLeast int) string {
+	a.t.Helper()
+	wait.For(a.t, "the topic has records", func() bool { return a.records.produced() > atLeast })
+	return a.run("", current.path, "groups", "range", group, "--written", "--topic", a.namespace, "--from=1h",
+		"--bootstrap", upstream)
+}
+
 func TestBackfillJobFailsWithoutRetries(t *testing.T) {
 	a := newApp(t)
-	wait.For(t, "the topic has records", func() bool { return a.records.produced() > 100 })
-	rangesOf := func(group string) string {
-		return a.run("", current.path, "groups", "range", group, "--written", "--topic", a.namespace, "--from=1h",
-			"--bootstrap", upstream)
-	}
 	start := func(group string, version program) string {
-		return a.startBackfill(a.deployment(), rangesOf(group), "--upstream", upstream, "--image", version.image,
+		return a.startBackfill(a.deployment(), a.writtenRanges(group, 100), "--upstream", upstream, "--image", version.image,
 			"--workers=1", "--parts=2", "--join-timeout=10s")
 	}
 

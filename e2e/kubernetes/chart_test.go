@@ -198,7 +198,11 @@ func TestHelmPostRenderer(t *testing.T) {
 	// Helm's stderr is a pipe in a CI job, or a file.
 	upgrade := fmt.Sprintf("helm -n %s upgrade %s %s --post-renderer offset-sidecar", a.namespace, a.name, chart) +
 		" --post-renderer-args=--upstream-from=KAFKA_BOOTSTRAP_SERVERS --post-renderer-args=--fail-on-warning"
-	for flag, want := range map[string]string{"--name=typo": "matches no workload", "--network-policy": "Warning: "} {
+	for flag, want := range map[string]string{
+		"--name=typo":           "matches no workload",
+		"--network-policy":      "Warning: ",
+		"--default-deny=egress": "-sidecars -n " + a.namespace,
+	} {
 		for _, redirection := range []string{"2>&1", `2>"$0" 7>&2 || ! cat "$0"`} {
 			command := upgrade + " --post-renderer-args=" + flag + " " + redirection
 			out, err := a.try("", "sh", "-c", command, filepath.Join(t.TempDir(), "log"))

@@ -15,8 +15,11 @@ import (
 var codeBlock = regexp.MustCompile("(?s)```\\w+\n(.*?) *```")
 
 // guideBlocks returns the code under a heading of the guide, with the application's variable and namespace.
-func (a *app) guideBlocks(heading string) (blocks []string) {
-	guide, err := os.ReadFile("../../docs/guides/kubernetes.md")
+func (a *app) guideBlocks(heading string) []string { return a.pageBlocks("kubernetes.md", heading) }
+
+// pageBlocks is like guideBlocks, for any guide.
+func (a *app) pageBlocks(page, heading string) (blocks []string) {
+	guide, err := os.ReadFile("../../docs/guides/" + page)
 	check(a.t, err)
 	_, section, _ := strings.Cut(string(guide), "## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n##")
@@ -24,6 +27,7 @@ func (a *app) guideBlocks(heading string) (blocks []string) {
 		"KAFKA_BROKERS", "KAFKA_BOOTSTRAP_SERVERS",
 		"namespace: staging", "namespace: "+a.namespace,
 		"kubectl diff", "! kubectl diff", // it exits with 1 if there is a difference
+		"diff before", "! diff before",
 	).Replace(section)
 
 	for _, match := range codeBlock.FindAllStringSubmatch(section, -1) {
@@ -40,7 +44,7 @@ func (a *app) guideFiles() map[string]string {
 	files := map[string]string{
 		"base/kustomization.yaml":             "resources: [config.yaml, orders.yaml]",
 		"base/values.yaml":                    "{}",
-		"overlays/staging/kustomization.yaml": a.guideBlocks("With Argo CD")[1],
+		"overlays/staging/kustomization.yaml": a.guideBlocks("With Argo CD")[1] + "namePrefix: staging-\n",
 	}
 	for _, dir := range []string{"my-chart", "base/charts/my-chart"} {
 		files[dir+"/Chart.yaml"] = "{apiVersion: v2, name: my-chart, version: 1.0.0}"
@@ -50,6 +54,10 @@ func (a *app) guideFiles() map[string]string {
 			"data: {brokers: '" + upstream + "'}"
 		files[dir+"/orders.yaml"] = strings.Replace(a.deployment(), `value: "`+upstream+`"`,
 			"valueFrom: {configMapKeyRef: {name: kafka, key: brokers}}", 1)
+	}
+	for _, name := range []string{"config.yaml", "orders.yaml"} {
+		path := "base/charts/my-chart/templates/" + name
+		files[path] = strings.Replace(files[path], "metadata: {", "metadata: {namespace: {{ .Release.Namespace }}, ", 1)
 	}
 	return files
 }
@@ -74,16 +82,23 @@ func (a *app) shell(dir string) func(commands ...string) {
 	}
 }
 
-// A user runs the guide's own commands on a running application, and then deploys the original again.
+// installed returns the objects that a tool could leave behind, and the pod template of the Deployment.
+func (a *app) installed() string {
+	const kinds = "deployments,statefulsets,services,configmaps,secrets,pdb,networkpolicies,pvc"
+	objects := a.kubectl("get", kinds, "-l", "owner!=helm", "-o", "name")
+	return objects + a.kubectl("get", "deployment", a.name, "-o", "jsonpath={.spec.template}")
+}
+
+// A user runs the guides' own commands to add the sidecars to a running application, and to remove them again.
 func TestEachPathOfTheGuide(t *testing.T) {
-	const withKustomize = "kustomize build --enable-helm base | kubectl apply -f -"
-	for heading, deployOriginal := range map[string]string{
-		"With kubectl":            "kubectl apply -f k8s",
-		"With Kustomize":          withKustomize,
-		"With Argo CD":            withKustomize,
-		"As a Helm post-renderer": "helm upgrade --install orders ./my-chart",
-		"Installing with Helm": "helm uninstall orders --ignore-not-found\n" +
-			"kubectl replace -f k8s || kubectl create -f k8s",
+	const withKustomize = "kustomize build overlays/staging | kubectl apply -f -"
+	const removeComponent = "sed -i '/^components:/d; /sidecar$/d' overlays/staging/kustomization.yaml\n"
+	for heading, path := range map[string]struct{ name, deployOriginal, removal string }{
+		"With kubectl":            {"orders", "kubectl apply -f k8s", "With kubectl"},
+		"With Kustomize":          {"staging-orders", withKustomize, "With Kustomize"},
+		"With Argo CD":            {"staging-orders", withKustomize, "With Kustomize"},
+		"As a Helm post-renderer": {"orders", "helm install orders ./my-chart", "With the Helm post-renderer"},
+		"Installing with Helm":    {"orders", "kubectl create -f k8s", "With the chart"},
 	} {
 		t.Run(heading, func(t *testing.T) {
 			a := newApp(t)
@@ -92,18 +107,25 @@ func TestEachPathOfTheGuide(t *testing.T) {
 			steps := a.guideBlocks("Installing with `manifest`")
 			createToken := steps[1]
 			addSidecar := strings.Join(a.guideBlocks(heading), "")
+			adjustments := []string{"deploy/orders", "deploy/" + path.name}
 			switch heading {
 			case "With Argo CD":
 				files["base/kustomization.yaml"] = a.guideBlocks(heading)[0]
 				addSidecar = strings.Join(a.guideBlocks("With Kustomize"), "")
-				addSidecar = strings.ReplaceAll(addSidecar, "kustomize build", "kustomize build --enable-helm")
+				adjustments = append(adjustments, "kustomize build", "kustomize build --enable-helm")
 			case "Installing with Helm":
 				createToken = ""
 				t.Cleanup(func() { a.helm("uninstall", a.name, "--ignore-not-found") })
 			}
+			a.name = path.name
+			shell := a.shell(newRepository(t, files).dir)
+			run := func(commands ...string) {
+				t.Helper()
+				shell(strings.NewReplacer(adjustments...).Replace(strings.Join(commands, "\n")))
+			}
 
-			run := a.shell(newRepository(t, files).dir)
-			run(deployOriginal, "kubectl rollout status deploy/orders")
+			run("kubectl create secret generic orders-kafka", path.deployOriginal, "kubectl rollout status deploy/orders")
+			original := a.installed()
 			mark := a.records.produced()
 			wait.NoError(t, func() error {
 				_, err := a.records.readers(mark)
@@ -112,10 +134,42 @@ func TestEachPathOfTheGuide(t *testing.T) {
 			a.checkedReports = len(a.records.since(0)) // the delays so far are those of the first start
 			a.orderly("add the sidecars", 3, func() { run(createToken, addSidecar, steps[2]) })
 
-			run(deployOriginal)
-			if result := a.kubectl("get", "deploy/orders", "-o", "yaml"); strings.Contains(result, "sidecar") {
-				t.Errorf("the original has not removed the sidecar:\n%s", result)
+			run("kubectl create secret generic orders-sidecars-login")
+			run(strings.Join(a.pageBlocks("migrating.md", path.removal), removeComponent))
+			run(a.pageBlocks("migrating.md", "Deleting the Secrets")...)
+			if left := a.installed(); left != original {
+				t.Errorf("the removal has left:\n%s\nwant:\n%s", left, original)
+			}
+
+			mark = a.records.produced()
+			wait.NoError(t, func() error {
+				_, err := a.records.readers(mark)
+				return err
+			})
+			if lost := a.records.skipped(); len(lost) > 0 {
+				t.Errorf("%d records were lost", len(lost))
 			}
 		})
 	}
+}
+
+// The first Secret is the one that the released version asks for. Later it has a login that is only the application's.
+func TestLoginSecretOfTheReleasedVersionStillWorks(t *testing.T) {
+	a := newApp(t)
+	login := filepath.Join(t.TempDir(), "client.properties")
+	writeFile(t, login, "security.protocol=PLAINTEXT")
+	original := a.deploymentOf(a.name, "app: "+a.name, 1)
+	a.createSecret()
+	a.kubectl("create", "secret", "generic", a.name+"-kafka", "--from-file", login)
+	a.step("install", 1, func() { a.rollOut(a.manifest(released, original, "--upstream-config", login)) })
+
+	a.step("upgrade with a patch", 1, func() {
+		patch := a.manifest(current, original, "--upstream-config", login, "--full=false")
+		a.kubectl("patch", "deployment", a.name, "-p", patch)
+		a.waitForRollout("deployment/" + a.name)
+	})
+
+	a.kubectl("create", "secret", "generic", a.name+"-sidecars-login", "--from-file", login)
+	a.kubectl("patch", "secret", a.name+"-kafka", "-p", `{"stringData": {"client.properties": "security.protocol=other"}}`)
+	a.step("restart with both Secrets", 1, a.restart)
 }

@@ -151,12 +151,66 @@ func TestComponentChangesNothingElseInThePod(t *testing.T) {
 		}
 	}
 
-	for old, want := range map[string]string{"orders": "nothing selected", "--brokers": "test failed"} {
+	for old, want := range map[string]string{
+		"orders": "nothing selected", "--brokers": "test failed", "wait": "is missing for replacement source",
+	} {
 		changeBase(old, "other")
 		if _, err := r.tryBuild("prod"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("after a change of %s, the build returned %v, want %q", old, err, want)
 		}
 	}
+}
+
+func TestOverlaysPatchesByPositionKeepTheirTargets(t *testing.T) {
+	const base = `apiVersion: apps/v1
+kind: Deployment
+metadata: {name: orders}
+spec:
+  template:
+    spec:
+      volumes: [{name: cache, emptyDir: {}}]
+      containers:
+        - name: app-metrics
+          envFrom: [configMapRef: {name: kafka}]
+          env: [{name: TARGET, value: "up($(KAFKA_BOOTSTRAP_SERVERS))"}, {name: LEVEL, value: info}]
+        - name: app
+          env:
+            - {name: OLD_KAFKA_BOOTSTRAP_SERVERS, value: "old:9092"}
+            - {name: TENANT, value: test}
+            - name: "KAFKA_BOOTSTRAP_SERVERS" # quoted, as in many charts
+              valueFrom: {configMapKeyRef: {name: kafka, key: KAFKA_BOOTSTRAP_SERVERS}}
+`
+	r := newRepository(t, map[string]string{
+		"base/kustomization.yaml": "resources: [orders.yaml]\n" +
+			"configMapGenerator: [{name: kafka, literals: ['KAFKA_BOOTSTRAP_SERVERS=kafka:9092']}]",
+		"base/orders.yaml": base,
+		"prod/kustomization.yaml": `resources: [../base]
+components: [../sidecar]
+nameSuffix: -eu
+patches:
+  - target: {kind: Deployment}
+    patch: |
+      - {op: replace, path: /spec/template/spec/containers/0/env/1/value, value: warn}
+      - {op: replace, path: /spec/template/spec/containers/1/env/1/value, value: acme}
+      - {op: test, path: /spec/template/spec/volumes/0/name, value: cache}
+      - {op: add, path: /spec/template/metadata/annotations, value: {owner: sales}}
+`,
+	})
+	r.writeComponent()
+	expect := func(want string) {
+		t.Helper()
+		if got := strings.Join(renderedContainers(t, r.build("prod"))[1:], "\n"); got != want {
+			t.Errorf("the containers are\n%s\nwant\n%s", got, want)
+		}
+	}
+	const metrics = "{app-metrics [] [{TARGET up(SIDECAR)} {LEVEL warn} {KAFKA_BOOTSTRAP_SERVERS SIDECAR}]}\n"
+	const app = "{app [] [{OLD_KAFKA_BOOTSTRAP_SERVERS old:9092} {TENANT acme} "
+	expect(metrics + app + "{KAFKA_BOOTSTRAP_SERVERS SIDECAR}]}")
+	check(t, containsAll(r.build("prod"), "cluster: orders-eu", "service: orders-sidecars-eu"))
+
+	// The component follows a base in which the variable has moved.
+	writeFile(t, r.dir+"/base/orders.yaml", strings.Replace(base, "test}", "test}\n            - {name: NEW, value: x}", 1))
+	expect(metrics + app + "{NEW x} {KAFKA_BOOTSTRAP_SERVERS SIDECAR}]}")
 }
 
 func TestComponentWorksOnABaseInFlowStyle(t *testing.T) {

@@ -32,6 +32,8 @@ func main() {
 	session := flag.Duration("session-timeout", 45*time.Second, "the group's session timeout")
 	rebalance := flag.Duration("rebalance-timeout", time.Minute, "the group's rebalance timeout")
 	onTerm := flag.String("on-term", "leave", "what to do on SIGTERM: leave, exit or ignore")
+	crashAfter := flag.Int("crash-after", 0, "exit with 1, without a commit, after this many records; 0 means never")
+	isFixed := flag.Bool("fixed-brokers", false, "ignore the variable, as if the brokers' address were in the image")
 	flag.Parse()
 	log.SetFlags(log.Ltime | log.Lmicroseconds)
 	log.SetOutput(os.Stdout)
@@ -44,8 +46,12 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	brokers := os.Getenv("KAFKA_BOOTSTRAP_SERVERS")
+	if *isFixed {
+		brokers = "kafka.default:9092"
+	}
 	client, err := kgo.NewClient(append(login,
-		kgo.SeedBrokers(strings.Split(os.Getenv("KAFKA_BOOTSTRAP_SERVERS"), ",")...),
+		kgo.SeedBrokers(strings.Split(brokers, ",")...),
 		kgo.ClientID(pod),
 		kgo.ConsumerGroup(*group),
 		kgo.ConsumeTopics(*topic),
@@ -73,6 +79,7 @@ func main() {
 	signal.Notify(hang, syscall.SIGUSR1)
 	signal.Notify(slow, syscall.SIGUSR2)
 	log.Print("started")
+	processed := 0
 	for first := true; ctx.Err() == nil; client.AllowRebalance() {
 		fetches := client.PollRecords(ctx, len(slow)) // one record, or no limit
 		if len(hang) > 0 {
@@ -95,6 +102,10 @@ func main() {
 		var reports []*kgo.Record
 		for r := range fetches.RecordsAll() {
 			log.Printf("got %d %d %s", r.Partition, r.Offset, r.Key)
+			processed++
+			if processed == *crashAfter {
+				log.Fatal("cannot parse the record")
+			}
 			reports = append(reports, &kgo.Record{Topic: *report, Key: r.Key, Value: []byte(pod)})
 		}
 		if *report != "" {

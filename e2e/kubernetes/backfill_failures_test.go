@@ -1,0 +1,128 @@
+//go:build kubernetes && long
+
+package kubernetes
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+)
+
+// These Jobs have the default timeouts, and mostly wait. So they run together, after the other tests.
+
+// startFaultyBackfill creates a Job for the counter with the given arguments.
+func (a *app) startFaultyBackfill(args []string, flags ...string) string {
+	a.t.Helper()
+	workload := a.deploymentOf(a.name, "app: "+a.name, 1, args...)
+	flags = append(flags, "--upstream", upstream, "--image", current.image, "--fail-on-warning")
+	return a.startBackfill(workload, a.writtenRanges(a.namespace, 400), flags...)
+}
+
+func (a *app) expectFailure(job, reason string) {
+	a.t.Helper()
+	if a.backfillSucceeds(job) {
+		a.t.Fatal("the Job has succeeded")
+	}
+	if got := a.kubectl("get", job, "-o", `jsonpath={.status.conditions[?(@.type=="Failed")].reason}`); got != reason {
+		a.t.Errorf("the Job has failed with the reason %s, want %s", got, reason)
+	}
+}
+
+func TestBackfillJobEndsIfItsApplicationExitsAtOnce(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	job := a.startFaultyBackfill([]string{"-misspelled"}, "--workers=1", "--parts=4")
+
+	// The kubelet may happen to see the application running. Then the join timeout ends the pod instead of the guard.
+	a.expectFailure(job, "PodFailurePolicy")
+	a.expectFailedAttempts(job, "1")
+	described := a.kubectl("describe", "pods")
+	t.Log("evicted:", strings.Contains(described, "Evicted"))
+	check(t, containsAll(described, "what to do on SIGTERM")) // from the counter's usage
+}
+
+func TestBackfillJobEndsIfItsApplicationCannotBeCreated(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	workload := strings.Replace(a.deployment(), "env: [", "env: [{name: A, valueFrom: {secretKeyRef: {name: absent, key: a}}}, ", 1)
+	job := a.startBackfill(workload, a.writtenRanges(a.namespace, 100), "--upstream", upstream, "--image", current.image,
+		"--workers=1", "--parts=4")
+
+	a.expectFailure(job, "PodFailurePolicy")
+	a.expectFailedAttempts(job, "1")
+	check(t, containsAll(a.kubectl("describe", "pods"), "application-did-not-start", "did not start within 5m0s"))
+}
+
+func TestBackfillJobStopsAnApplicationThatJoinsProduction(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	job := a.startFaultyBackfill([]string{"-fixed-brokers"}, "--parts=2")
+
+	// A suspension leaves a condition that is not the result.
+	a.kubectl("patch", job, "-p", `{"spec": {"suspend": true}}`)
+	a.kubectl("wait", job, "--for=condition=Suspended")
+	a.kubectl("patch", job, "-p", `{"spec": {"suspend": false}}`)
+
+	a.expectFailure(job, "PodFailurePolicy")
+	logs := join(a.logs.since(0))
+	check(t, containsAll(logs, "in this pod has joined production's group"))
+	if strings.Contains(logs, "--join-timeout") {
+		t.Error("a pod has run until the join timeout")
+	}
+	if reports := a.records.since(0); len(reports) > 0 {
+		t.Logf("the pods read for %v", reports[len(reports)-1].time.Sub(reports[0].time).Round(time.Millisecond))
+	}
+}
+
+func TestBackfillJobNamesACrashAndWhatIsLeft(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	job := a.startFaultyBackfill([]string{"-crash-after=300"}, "--parts=1", "--rate=50")
+
+	hint := regexp.MustCompile(`'kubectl (logs --previous .*?)'`)
+	var command []string
+	wait.For(t, "a part has named a crash", func() bool {
+		command = hint.FindStringSubmatch(join(a.logs.since(0)))
+		return command != nil
+	})
+	wait.NoError(t, func() error {
+		out, _ := a.try("", "kubectl", strings.Fields(command[1])...)
+		return containsAll(out, "cannot parse the record")
+	})
+	a.expectFailure(job, "FailedIndexes")
+	logs, err := a.jobCommand(job, "--prefix", ".")
+	check(t, err)
+	check(t, containsAll(logs, "may have crashed"))
+
+	dir := t.TempDir()
+	_, err = a.jobCommand(job, "rest.json", dir)
+	check(t, err)
+	rest, err := os.ReadFile(dir + "/rest.json")
+	check(t, err)
+	if !a.backfillSucceeds(a.startBackfill(a.deployment(), string(rest), "--upstream", upstream, "--image", current.image)) {
+		t.Fatal("the Job for the unfinished ranges has failed")
+	}
+	processed := map[int]bool{}
+	for _, r := range a.records.since(0) {
+		processed[r.record] = true
+	}
+	for record := range 390 { // the last few of the 400 may have reached the broker after the file was written
+		if !processed[record] {
+			t.Fatalf("record %d was never processed", record)
+		}
+	}
+}
+
+// The API server rejects these fields in a native sidecar.
+func TestBackfillJobIsAcceptedWithAResizePolicy(t *testing.T) {
+	a := newApp(t)
+	workload := strings.Replace(a.deployment(), "{name: app, ",
+		"{name: app, resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}], ", 1)
+	workload = strings.Replace(workload, "      containers:", "      resources: {limits: {memory: 200Mi}}\n      containers:", 1)
+	a.startBackfill(workload, a.writtenRanges(a.namespace, 10), "--upstream", upstream, "--image", current.image,
+		"--limits=memory=128Mi", "--parts=1")
+}
