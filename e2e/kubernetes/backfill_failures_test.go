@@ -14,12 +14,12 @@ import (
 
 // These Jobs have the default timeouts, and mostly wait. So they run together, after the other tests.
 
-// startFaultyBackfill creates a Job for the counter with the given arguments.
-func (a *app) startFaultyBackfill(args []string, flags ...string) string {
+// startFaultyBackfill creates a Job for the counter with an argument.
+func (a *app) startFaultyBackfill(ranges, arg string, flags ...string) string {
 	a.t.Helper()
-	workload := a.deploymentOf(a.name, "app: "+a.name, 1, args...)
+	workload := a.deploymentOf(a.name, "app: "+a.name, 1, arg)
 	flags = append(flags, "--upstream", upstream, "--image", current.image, "--fail-on-warning")
-	return a.startBackfill(workload, a.writtenRanges(a.namespace, 400), flags...)
+	return a.startBackfill(workload, ranges, flags...)
 }
 
 func (a *app) expectFailure(job, reason string) {
@@ -35,9 +35,9 @@ func (a *app) expectFailure(job, reason string) {
 func TestBackfillJobEndsIfItsApplicationExitsAtOnce(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
-	job := a.startFaultyBackfill([]string{"-misspelled"}, "--workers=1", "--parts=4")
+	job := a.startFaultyBackfill(a.writtenRanges(a.namespace, 100), "-misspelled", "--workers=1", "--parts=4")
 
-	// The kubelet may happen to see the application running. Then the join timeout ends the pod instead of the guard.
+	// The kubelet may happen to see the application running. Then the part fails at the join timeout.
 	a.expectFailure(job, "PodFailurePolicy")
 	a.expectFailedAttempts(job, "1")
 	described := a.kubectl("describe", "pods")
@@ -54,13 +54,13 @@ func TestBackfillJobEndsIfItsApplicationCannotBeCreated(t *testing.T) {
 
 	a.expectFailure(job, "PodFailurePolicy")
 	a.expectFailedAttempts(job, "1")
-	check(t, containsAll(a.kubectl("describe", "pods"), "application-did-not-start", "did not start within 5m0s"))
+	check(t, containsAll(a.kubectl("describe", "pods"), "application-is-not-running", `secret "absent" not found`))
 }
 
 func TestBackfillJobStopsAnApplicationThatJoinsProduction(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
-	job := a.startFaultyBackfill([]string{"-fixed-brokers"}, "--parts=2")
+	job := a.startFaultyBackfill(a.writtenRanges(a.namespace, 100), "-fixed-brokers", "--parts=2")
 
 	// A suspension leaves a condition that is not the result.
 	a.kubectl("patch", job, "-p", `{"spec": {"suspend": true}}`)
@@ -81,7 +81,8 @@ func TestBackfillJobStopsAnApplicationThatJoinsProduction(t *testing.T) {
 func TestBackfillJobNamesACrashAndWhatIsLeft(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
-	job := a.startFaultyBackfill([]string{"-crash-after=300"}, "--parts=1", "--rate=50")
+	ranges := a.writtenRanges(a.namespace, 400)
+	job := a.startFaultyBackfill(ranges, "-crash-after=300", "--parts=1", "--rate=50")
 
 	hint := regexp.MustCompile(`'kubectl (logs --previous .*?)'`)
 	var command []string
@@ -110,10 +111,8 @@ func TestBackfillJobNamesACrashAndWhatIsLeft(t *testing.T) {
 	for _, r := range a.records.since(0) {
 		processed[r.record] = true
 	}
-	for record := range 390 { // the last few of the 400 may have reached the broker after the file was written
-		if !processed[record] {
-			t.Fatalf("record %d was never processed", record)
-		}
+	if want := a.countOffsets(ranges); len(processed) != want {
+		t.Errorf("%d records were processed, want %d", len(processed), want)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
@@ -161,11 +162,22 @@ func TestBackfillOfAWindowWithoutSidecars(t *testing.T) {
 }
 
 // writtenRanges returns a range file with all of the topic's records, once it has enough.
-func (a *app) writtenRanges(group string, atLeast int) string {
+func (a *app) writtenRanges(group string, atLeast int) (ranges string) {
 	a.t.Helper()
-	wait.For(a.t, "the topic has records", func() bool { return a.records.produced() > atLeast })
-	return a.run("", current.path, "groups", "range", group, "--written", "--topic", a.namespace, "--from=1h",
-		"--bootstrap", upstream)
+	wait.For(a.t, "the records have been sent", func() bool { return a.records.produced() > atLeast })
+	wait.For(a.t, "the topic has the records", func() bool {
+		ranges = a.run("", current.path, "groups", "range", group, "--written", "--topic", a.namespace, "--from=1h",
+			"--bootstrap", upstream)
+		return a.countOffsets(ranges) >= atLeast
+	})
+	return ranges
+}
+
+func (a *app) countOffsets(ranges string) int {
+	a.t.Helper()
+	file, err := rangefile.Parse("the range file", []byte(ranges))
+	check(a.t, err)
+	return int(file.Ranges.Count())
 }
 
 func TestBackfillJobFailsWithoutRetries(t *testing.T) {

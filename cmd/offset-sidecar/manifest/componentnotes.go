@@ -13,7 +13,7 @@ const compareOverlays = `An overlay's patches run after the component, so compar
 A patch that replaces the pod's labels, initContainers, volumes or env as a whole removes what the sidecar needs there.
 `
 
-// noteOverlays says where the component can change what an overlay does.
+// noteOverlays notes where the component can change what an overlay does.
 func (w *workload) noteOverlays() {
 	if moved := items(w.spec(), "initContainers")[len(w.earlyContainers()):]; len(moved) > 0 {
 		position := len(w.earlyContainers())

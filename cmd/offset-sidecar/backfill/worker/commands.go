@@ -67,7 +67,7 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 			"wait for the result of 'worker run'; exits with 1 if the part should be run again, or 4 if that is useless",
 			waitForResult, stateFlag, waitFlags),
 		p.NewCommand("guard",
-			"in a pod, run until SIGTERM, and have the pod evicted if 'worker wait' does not start; then exits with 4",
+			"in a pod, run until SIGTERM, and have the pod evicted if 'worker wait' does not start, or fails without ending it",
 			guard, stateFlag, guardFlags))
 }
 

@@ -7,5 +7,5 @@
 // A worker reports through a file in its state directory (status.go). On one machine, 'backfill' reads that file, and
 // the application is the worker's child (application.go). In a pod, 'worker wait' reads it and exits with the result.
 // The file also lets a worker notice that Kubernetes has restarted it. A worker in a pod also watches production's
-// group (pod.go), and 'worker guard' ends a pod whose application never starts (guard.go).
+// group (pod.go), and 'worker guard' ends a pod whose application does not run (guard.go).
 package worker

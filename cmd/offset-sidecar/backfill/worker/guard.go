@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"crypto/rand"
 	"fmt"
 	"os"
@@ -11,13 +12,18 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 )
 
-// Kubernetes starts 'worker wait' only once it has seen the application running, and restarts the application without
-// limit. So a pod stays pending forever if its application exits at once, or lacks its image or a Secret. No container
-// can fail such a pod by exiting. But the kubelet evicts a pod whose emptyDir has outgrown its sizeLimit, which needs no
-// permission, and which a Job counts as a failure.
+// Kubernetes restarts the application without limit, and neither starts 'worker wait' nor ends the pod after it until it
+// has seen the application running. So a pod stays forever if its application exits at once, or lacks its image or a
+// Secret. No container can fail such a pod by exiting. But the kubelet evicts a pod whose emptyDir has outgrown its
+// sizeLimit, which needs no permission, and which a Job counts as a failure.
 
-// overflowBytes exceeds the sizeLimit that 'manifest' gives --evict-dir.
-const overflowBytes = 2 << 20
+const (
+	// overflowBytes exceeds the sizeLimit that 'manifest' gives --evict-dir.
+	overflowBytes = 2 << 20
+	// endTimeout is how long a failed pod gets to end by itself, which keeps its logs.
+	endTimeout    = 2 * time.Minute
+	guardInterval = time.Second
+)
 
 // guard implements 'worker guard'.
 func guard(c *subcommand.Invocation) error {
@@ -31,26 +37,49 @@ func guard(c *subcommand.Invocation) error {
 	ctx, stop := c.Interruptible()
 	defer stop()
 
-	select {
-	case <-ctx.Done():
-		return nil
-	case <-time.After(c.Duration("timeout")):
-	}
-	if _, err := os.Stat(filepath.Join(dir, startedFile)); err == nil {
-		<-ctx.Done()
-		return nil
+	began := time.Now()
+	for !exists(dir, failedFile) {
+		if !exists(dir, startedFile) && time.Since(began) >= c.Duration("timeout") {
+			return evict(ctx, c, part.Failuref(part.NotJoined, "the application did not start within %v, so the pod had "+
+				"itself evicted. It may crash at once, or lack its image or a Secret: see its container in "+
+				"'kubectl describe pod'. If its image takes longer to pull, raise --join-timeout", c.Duration("timeout")))
+		}
+		if !sleep(ctx, guardInterval) {
+			return nil
+		}
 	}
 
+	if !sleep(ctx, endTimeout) {
+		return nil
+	}
+	return evict(ctx, c, nil) // 'worker wait' has reported the reason
+}
+
+// evict makes the kubelet evict the pod. Once that has begun, it returns the error for a failure, which may be nil.
+func evict(ctx context.Context, c *subcommand.Invocation, failure *part.Failure) error {
 	// A file system may compress anything but random bytes.
 	overflow := make([]byte, overflowBytes)
 	_, _ = rand.Read(overflow) // never fails
 	if err := os.WriteFile(filepath.Join(c.String("evict-dir"), "overflow"), overflow, 0o644); err != nil {
 		return fmt.Errorf("--evict-dir: %w", err)
 	}
-	fmt.Fprintln(c.Stdout, "The application has not started in time. Waiting for Kubernetes to evict this pod.")
+	fmt.Fprintln(c.Stdout, "The application is not running, so this pod cannot end. Waiting for Kubernetes to evict it.")
 
 	<-ctx.Done()
-	return exitError(part.Failuref(part.NotJoined, "the application did not start within %v, so the pod had itself "+
-		"evicted. It may crash at once, or lack its image or a Secret: see its container in 'kubectl describe pod'. "+
-		"If its image takes longer to pull, raise --join-timeout", c.Duration("timeout")))
+	return exitError(failure)
+}
+
+func exists(dir, name string) bool {
+	_, err := os.Stat(filepath.Join(dir, name))
+	return err == nil
+}
+
+// sleep waits, and reports whether ctx has lasted that long.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
 }

@@ -152,35 +152,64 @@ func TestPodNamesACrashAndItsUnfinishedRanges(t *testing.T) {
 	})
 }
 
-func TestGuardHasOnlyAPodEvictedThatHasNotStartedInTime(t *testing.T) {
-	for name, hasStarted := range map[string]bool{"started": true, "pending": false} {
-		memnet.Run(t, name, func(t *testing.T) {
-			p := newPod(t)
-			volume := t.TempDir()
-			isOverLimit := func() bool {
-				info, err := os.Stat(filepath.Join(volume, "overflow"))
-				return err == nil && info.Size() > 1<<20
-			}
-
-			guard := p.start("guard", "--evict-dir", volume)
-			time.Sleep(5*time.Minute - time.Second)
-			if isOverLimit() {
-				t.Fatal("the volume was filled before the timeout")
-			}
-			if hasStarted {
-				p.start("wait")
-			}
-			time.Sleep(24 * time.Hour)
-			guard.stop()
-
-			if isOverLimit() == hasStarted {
-				t.Errorf("the volume is over its limit: %v", isOverLimit())
-			}
-			if hasStarted {
-				guard.expect(0)
-			} else {
-				guard.expect(exitPermanent, "did not start within 5m0s", "--join-timeout")
-			}
-		})
+// startGuard returns the guard, and a function that reports whether the kubelet would evict the pod.
+func (p *pod) startGuard() (guard *container, isEvicted func() bool) {
+	volume := p.t.TempDir()
+	return p.start("guard", "--evict-dir", volume), func() bool {
+		info, err := os.Stat(filepath.Join(volume, "overflow"))
+		return err == nil && info.Size() > 1<<20
 	}
+}
+
+// expectEviction checks that the pod is evicted after a time, and not before.
+func expectEviction(t *testing.T, isEvicted func() bool, after time.Duration) {
+	t.Helper()
+	time.Sleep(after - 2*guardInterval)
+	if isEvicted() {
+		t.Fatalf("the pod was evicted in under %v", after)
+	}
+	time.Sleep(4 * guardInterval)
+	if !isEvicted() {
+		t.Fatalf("the pod was not evicted after %v", after)
+	}
+}
+
+func TestGuardEndsAPodWhoseApplicationNeverStarts(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		guard, isEvicted := newPod(t).startGuard()
+		expectEviction(t, isEvicted, 5*time.Minute)
+		guard.stop()
+		guard.expect(exitPermanent, "did not start within 5m0s", "--join-timeout")
+	})
+}
+
+func TestGuardEndsAPodThatOutlivesItsFailure(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		p := newPod(t)
+		guard, isEvicted := p.startGuard()
+		p.startWorker().expect(exitPermanent)
+		expectEviction(t, isEvicted, endTimeout)
+		guard.stop()
+		guard.expect(0)
+	})
+}
+
+func TestGuardGivesARunningPartAnyTime(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		p := newPod(t)
+		guard, isEvicted := p.startGuard()
+		time.Sleep(4 * time.Minute)
+		p.start("wait")
+		for range 60 {
+			if err := writeStatus(p.dir, Status{Written: time.Now()}); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+		}
+		if isEvicted() {
+			t.Error("the pod was evicted")
+		}
+		guard.stop()
+		guard.expect(0)
+	})
 }

@@ -16,6 +16,7 @@ import (
 const (
 	statusFile  = "status.json"
 	startedFile = "started" // 'worker wait' creates it; a pod starts that command after the application
+	failedFile  = "failed"  // 'worker wait' creates it when it exits with an error
 	dataDir     = "worker-data"
 )
 

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -34,6 +35,16 @@ func waitForResult(c *subcommand.Invocation) error {
 		return exit.UsageError(fmt.Errorf("--state-dir: %w", err))
 	}
 
+	err = awaitResult(ctx, c, dir)
+	if err != nil {
+		// Only 'worker guard' reads this, and the result matters more than an error here.
+		_ = os.WriteFile(filepath.Join(dir, failedFile), nil, 0o644)
+	}
+	return err
+}
+
+// awaitResult prints a part's progress until it has a result, which it returns.
+func awaitResult(ctx context.Context, c *subcommand.Invocation, dir string) error {
 	var reported Status
 	hasWarned := false
 	began := time.Now()
