@@ -16,6 +16,7 @@ import (
 const (
 	statusFile  = "status.json"
 	startedFile = "started" // 'worker wait' creates it; a pod starts that command after the application
+	failedFile  = "failed"  // 'worker wait' creates it when it exits with an error
 	dataDir     = "worker-data"
 )
 
@@ -33,6 +34,8 @@ type Status struct {
 	HTTP    string    `json:"http,omitempty"` // the address of its metrics
 	// ProcessGroup is that of the application while it runs as the worker's child, and otherwise 0.
 	ProcessGroup int `json:"process_group,omitempty"`
+	// Unfinished is a range file with what a failed part in a pod must repeat.
+	Unfinished json.RawMessage `json:"unfinished,omitempty"`
 }
 
 // ReadStatus returns the status in a state directory. Before the first one, the error matches fs.ErrNotExist.
