@@ -121,6 +121,55 @@ func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
 	}
 }
 
+func TestBackfillByKeyKeepsOrderWhileTheGroupIsPaused(t *testing.T) {
+	a := newApp(t)
+	a.createSecret()
+	a.step("install", 1, func() { a.rollOut(a.manifest(current, a.deploymentOf(a.name, "app: "+a.name, 1))) })
+	production := a.pods()[0]
+	groups := func(args ...string) string {
+		out, err := a.sidecarCommand(production, slices.Concat([]string{"groups"}, args, []string{a.namespace})...)
+		check(t, err)
+		return out
+	}
+
+	groups("pause", "--execute")
+	wait.For(t, "the group lags", func() bool { return a.records.produced()-len(a.records.since(0)) > 1000 })
+	out := groups("seek", "--all-topics", "--to=latest", "--live", "--save=/dev/shm/gap.json", "--execute")
+	ranges := regexp.MustCompile(`(?ms)^\{$.*^\}$`).FindString(out)
+	workload := a.kubectl("get", "deployment", a.name, "-o", "yaml")
+
+	if a.backfillSucceeds(a.startBackfill(workload, ranges, "--by-key", "--parts=1", "--image", released.image)) {
+		t.Fatal("an image without --by-key has succeeded")
+	}
+	job := a.startBackfill(workload, ranges, "--by-key", "--parts=2", "--rate=50")
+	a.kubectl("delete", "pod", a.busyWorker(job, "0").Metadata.Name)
+	if !a.backfillSucceeds(job) {
+		t.Fatal("the Job has failed")
+	}
+	a.expectFailedAttempts(job, "1")
+
+	before := len(a.records.since(0))
+	groups("resume", "--execute")
+	wait.For(t, "production reads on", func() bool { return len(a.records.since(before)) > 100 })
+	wait.For(t, "no record is skipped", func() bool { return len(a.records.skipped()) == 0 })
+	a.checkKeyOrder()
+}
+
+// checkKeyOrder checks that each key's records were processed in order. They may start again at an earlier one.
+func (a *app) checkKeyOrder() {
+	a.t.Helper()
+	reports := a.records.since(0)
+	slices.SortStableFunc(reports, func(x, y report) int { return x.time.Compare(y.time) })
+
+	latest := map[int]int{}
+	for _, r := range reports {
+		if previous, isKnown := latest[r.record%keys]; isKnown && r.record > previous+keys {
+			a.t.Fatalf("pod %s has processed record %d, but its key was at %d", r.pod, r.record, previous)
+		}
+		latest[r.record%keys] = r.record
+	}
+}
+
 func TestBackfillOfAWindowWithoutSidecars(t *testing.T) {
 	a := newApp(t)
 	a.installDirect()

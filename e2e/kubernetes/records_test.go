@@ -16,11 +16,12 @@ import (
 
 const (
 	partitions     = 8
+	keys           = 4 * partitions
 	recordInterval = 20 * time.Millisecond
 )
 
 // ledger produces numbered records, and tracks the pods' reports of processing them. Record n is in partition
-// n % partitions.
+// n % partitions, and has the key n % keys.
 type ledger struct {
 	mu      sync.Mutex
 	sent    []time.Time        // by record
@@ -44,7 +45,9 @@ func (l *ledger) produce(ctx context.Context, client *kgo.Client, topic string) 
 		l.sent, l.counts = append(l.sent, time.Now()), append(l.counts, 0)
 		l.mu.Unlock()
 		// The client retries until ctx is done. Any other failure shows up as a missing record.
-		client.Produce(ctx, &kgo.Record{Topic: topic, Partition: int32(n % partitions), Key: fmt.Append(nil, n)}, nil)
+		client.Produce(ctx, &kgo.Record{
+			Topic: topic, Partition: int32(n % partitions), Key: fmt.Append(nil, n%keys), Value: fmt.Append(nil, n),
+		}, nil)
 		time.Sleep(recordInterval)
 	}
 }

@@ -103,17 +103,8 @@ func (p *plan) describeOrder() string {
 	if len(p.ledger.done) > 0 {
 		text += "If the earlier run was not by key, its keys may have ended with a stale value.\n"
 	}
-	if gaps := p.describeGaps(); gaps != "" {
+	if gaps := tuning.DescribeGaps(p.file); gaps != "" {
 		text += gaps + "\n"
 	}
 	return text + tuning.KeyCautions
-}
-
-// describeGaps returns a warning if the file leaves out offsets between two ranges of a partition, or "".
-func (p *plan) describeGaps() string {
-	gaps := p.file.Spans().Subtract(p.file)
-	if len(gaps) == 0 {
-		return ""
-	}
-	return fmt.Sprintf("The file leaves out %v, so the keys of those records may end with a stale value.", gaps)
 }

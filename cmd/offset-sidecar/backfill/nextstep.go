@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -38,7 +39,7 @@ func (p *plan) printResume(w io.Writer) {
 	case p.stillness == preflight.Stopped:
 		fmt.Fprintf(w, "Now start the consumers of group %s again.\n", phrase.Group(p.group))
 	case p.stillness == preflight.Paused || p.options.AssumePaused:
-		fmt.Fprintf(w, "Now resume the group:\n  %s\n", p.resumeCommand())
+		fmt.Fprintf(w, "Now resume the group:\n  %s\n", tuning.ResumeCommand(p.group))
 	}
 }
 
@@ -48,7 +49,7 @@ func (p *plan) describeResult() string {
 	if p.options.AssumePaused {
 		text = "Nothing has checked that production stood still."
 	}
-	return strings.TrimSpace(text + " " + p.describeGaps())
+	return strings.TrimSpace(text + " " + tuning.DescribeGaps(p.file))
 }
 
 // withChoices adds to the error of a backfill by key what the operator can do now. p is nil if there is no plan.
@@ -65,15 +66,11 @@ func withChoices(err error, p *plan) error {
 			"which then prints the last step", err)
 	}
 
-	var commands []string
-	for _, r := range unfinished.Spans() {
-		commands = append(commands, fmt.Sprintf("offset-sidecar groups seek %s --topic %s:%d --to %d%s --execute",
-			phrase.ShellQuote(p.group), r.Topic, r.Partition, r.Start, p.seekFlags()))
-	}
+	commands := tuning.SeekBackCommands(p.group, unfinished, p.seekFlags())
 	then := "and only then start its consumers"
 	if p.stillness != preflight.Stopped {
 		then = "and only then resume it"
-		commands = append(commands, p.resumeCommand())
+		commands = append(commands, tuning.ResumeCommand(p.group))
 	}
 
 	choices := "The group is past the unfinished offsets, and would skip them. " +
@@ -95,8 +92,4 @@ func (p *plan) seekFlags() string {
 		flags += " --command-config " + phrase.ShellQuote(p.config.Origins["upstream-config"].Value)
 	}
 	return flags
-}
-
-func (p *plan) resumeCommand() string {
-	return "offset-sidecar groups resume " + phrase.ShellQuote(p.group) + " --execute"
 }

@@ -67,6 +67,7 @@ type backfillJob struct {
 	CheckArgs, RunArgs []string
 	// StartTimeout is how long the application's containers may take to start, after its init containers.
 	StartTimeout time.Duration
+	Options      tuning.Options
 }
 
 // printBackfill implements 'manifest --backfill'.
@@ -132,7 +133,11 @@ func (j *backfillJob) readRanges(c *subcommand.Invocation) error {
 	}
 
 	j.Parts = cmp.Or(c.Int("parts"), c.Int("workers"), defaultParts)
-	j.Completions = len(j.Ranges.Ranges.Slice(j.Parts))
+	j.Completions = j.Parts
+	if !options.ByKey {
+		j.Completions = len(j.Ranges.Ranges.Slice(j.Parts))
+	}
+	j.Options = options
 	j.Workers = min(cmp.Or(c.Int("workers"), j.Parts), j.Completions)
 	j.CheckArgs = options.Args()
 	j.StartTimeout = max(minStartTimeout, options.JoinTimeout)
@@ -262,7 +267,11 @@ func (j *backfillJob) noteIgnoredFlags(c *subcommand.Invocation) {
 // chooseName returns a name that depends on the parts, so that a finished Job cannot pass for that of other ranges.
 func (j *backfillJob) chooseName() string {
 	prefix := strings.ReplaceAll(j.Name[:min(len(j.Name), maxJobPrefix)], ".", "-")
-	hash := sha256.Sum256(fmt.Appendf(j.Ranges.Encode(), "%s %d", j.Name, j.Parts))
+	identity := fmt.Appendf(j.Ranges.Encode(), "%s %d", j.Name, j.Parts)
+	if j.Options.ByKey {
+		identity = append(identity, " by key"...)
+	}
+	hash := sha256.Sum256(identity)
 	return fmt.Sprintf("%s-backfill-%.4x", prefix, hash)
 }
 
@@ -270,4 +279,17 @@ func (j *backfillJob) chooseName() string {
 func (j *backfillJob) Summary() string {
 	return fmt.Sprintf("%s of group %s in %s, %d at a time", phrase.Quantity(int(j.Ranges.Ranges.Count()), "offset"),
 		phrase.Group(j.Ranges.Group), phrase.Quantity(j.Completions, "part"), j.Workers)
+}
+
+// KeyCautions returns what an operator must know before a backfill by key.
+func (j *backfillJob) KeyCautions() string {
+	return strings.TrimSpace(tuning.DescribeGaps(j.Ranges.Ranges) + "\n" + tuning.KeyCautions)
+}
+
+// ResumeCommand returns the step after a backfill by key that has succeeded.
+func (j *backfillJob) ResumeCommand() string { return tuning.ResumeCommand(j.Ranges.Group) }
+
+// SeekBackCommands returns the steps that leave the whole file to the group.
+func (j *backfillJob) SeekBackCommands() []string {
+	return tuning.SeekBackCommands(j.Ranges.Group, j.Ranges.Ranges, " --live")
 }

@@ -176,3 +176,17 @@ func TestBackfillRefusesAPodThatHasNoRoomForTheWorker(t *testing.T) {
 	backfill(t, with("{limits: {memory: 200Mi}}"), kafkaFlag, "--limits=memory=128Mi", "--fail-on-warning").succeeds()
 	backfill(t, with("{requests: {cpu: 60m}}"), kafkaFlag).refuses("request 70m")
 }
+
+func TestJobByKeyHasAllRangesInEachPartAndPrintsTheNextSteps(t *testing.T) {
+	input := deployment("web", directEnv)
+	o := backfill(t, input, kafkaFlag, "--by-key", "--workers=200").
+		succeeds("in 200 parts", "in order", "in silence", "leaves out orders-0 offsets 90 to 90", "Only if it is Complete",
+			"seek billing --topic orders:0 --to 0 --live --execute &&").
+		jobHas("completions: 200", "- check", "--parts=200", "--by-key", "- run", "--by-key").
+		jobLacks("--slice-partitions")
+	cmdtest.AssertLacks(t, o.stderr, "Order is given up")
+
+	if name := o.job("metadata", "name"); name == backfill(t, input, kafkaFlag, "--workers=200").job("metadata", "name") {
+		t.Errorf("the Job by offset is also named %s", name)
+	}
+}

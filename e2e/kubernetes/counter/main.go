@@ -101,12 +101,12 @@ func main() {
 		first = false
 		var reports []*kgo.Record
 		for r := range fetches.RecordsAll() {
-			log.Printf("got %d %d %s", r.Partition, r.Offset, r.Key)
+			log.Printf("got %d %d %s", r.Partition, r.Offset, r.Value)
 			processed++
 			if processed == *crashAfter {
 				log.Fatal("cannot parse the record")
 			}
-			reports = append(reports, &kgo.Record{Topic: *report, Key: r.Key, Value: []byte(pod)})
+			reports = append(reports, &kgo.Record{Topic: *report, Key: r.Value, Value: []byte(pod)})
 		}
 		if *report != "" {
 			if err := client.ProduceSync(context.Background(), reports...).FirstErr(); err != nil {
