@@ -215,7 +215,9 @@ func TestGuideKeepsEachKeyInOrderWithProduction(t *testing.T) {
 
 	guide := p.follow("Keeping each key in order")
 	p.expect(guide, 0, "--by-key can keep each key in order", "while production stood still", "Now resume the group", "Resumed")
-	p.awaitReads(guide, 1000)
+	if counts, _ := reads(guide); len(counts) == 0 {
+		t.Fatal("production has left nothing for the workers")
+	}
 	p.awaitNewRecords()
 	p.checkOrder(p.consumer, guide)
 }
@@ -239,6 +241,10 @@ func TestGuideReplaysInOrderAfterABadRelease(t *testing.T) {
 
 	guide := p.follow("A fast replay after a bad release", "14:05", release.Format(time.RFC3339Nano))
 	p.expect(guide, 0, "Done: 1,000 offsets", "Resumed")
+	replay := *p.scene
+	replay.ranges = rangefile.Ranges{{Topic: p.name, Start: 500, Stop: 1500}}
+	replay.checkOrder(guide)
+
 	p.awaitNewRecords()
 	p.checkOrder(p.consumer, guide)
 }

@@ -195,6 +195,7 @@ func killAtRandom(t *testing.T, isByKey bool, draw func(*scene, *rand.Rand) *exe
 		rig.Check(t, launcher.Signal(syscall.SIGINT))
 		s.expect(launcher, 1, "Either repeat this command")
 		launcher = launch()
+		s.await(launcher, "Already done in an earlier run")
 	}
 	var seen []int
 	for _, fault := range slices.Concat(random.Perm(4), random.Perm(4)) {

@@ -8,10 +8,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -76,7 +79,7 @@ func TestBackfillByKeyKeepsOrderAcrossAGap(t *testing.T) {
 	if got := len(processed(out)); got != 35 {
 		t.Errorf("%d records were processed, want 35", got)
 	}
-	expectRun(t, args, 0, "no records left", "start the consumers")
+	expectRun(t, args, 0, "no records left", "If that run was not by key", "start the consumers")
 }
 
 func TestPlanByKeySaysWhatItGainsAndCosts(t *testing.T) {
@@ -140,12 +143,49 @@ func TestBackfillByKeyRepeatsWhatFollowsAnUnfinishedOffset(t *testing.T) {
 	}
 }
 
-func TestApplicationByKeyInheritsTheLock(t *testing.T) {
+// A new 'seek --save' would leave the file's offsets behind.
+func TestRefusalOfAGroupThatIsPastTheFileOffersTheSeekBack(t *testing.T) {
+	addr, _ := keyedKafka(t, 20, 3)
+	args := []string{writeRanges(t, orders(22, 30)), "--upstream", addr, "--by-key", "--allow-listener"}
+	out := expectRun(t, args, 0, "is at offset 40 of orders-0", "groups seek billing --topic orders:0 --to 22 --bootstrap")
+	cmdtest.AssertLacks(t, out, "--save")
+}
+
+func TestEmptyFileByKeySaysNothingAboutTheGroup(t *testing.T) {
+	addr, _ := startKafka(t)
+	out := expectRun(t, scriptArgs(writeRanges(t, nil), addr, ":", "--by-key"), 0, "no records left")
+	cmdtest.AssertLacks(t, out, "resume")
+}
+
+// The first application is the last process to have the lock, as after its launcher was killed.
+func TestLauncherByKeyWaitsForTheApplicationsOfTheLastOne(t *testing.T) {
 	addr, _ := keyedKafka(t, 5, 5)
 	path := writeRanges(t, orders(20, 25))
-	marker := filepath.Join(t.TempDir(), "locks")
-	expectRun(t, scriptArgs(path, addr, `ls -lL /dev/fd/3 >`+marker+`; exec "$0" application`, "--by-key"), 0)
-	if listing, _ := os.ReadFile(marker); !strings.HasPrefix(string(listing), "-") {
-		t.Errorf("the application has not inherited the lock file: %q", listing)
+	lock := path + ".done.lock"
+	release := filepath.Join(t.TempDir(), "release")
+	if err := syscall.Mkfifo(release, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	script := fmt.Sprintf(`ln %[1]s %[1]s.kept; set -m; cat %[2]s >/dev/null 2>&1 & exit 1`, lock, release)
+	args := scriptArgs(path, addr, script, "--by-key", "--retries", "0")
+	args[slices.Index(args, "/bin/sh")] = "/bin/bash"
+	expectRun(t, args, 1, "before it joined")
+	if err := os.Rename(lock+".kept", lock); err != nil {
+		t.Fatal(err)
+	}
+
+	var out syncbuf.Buffer
+	code := make(chan int)
+	go func() {
+		args := scriptArgs(path, addr, `exec "$0" application`, "--by-key")
+		code <- program(&out, nil).Run(append([]string{"offset-sidecar", "backfill"}, args...))
+	}()
+	wait.For(t, "the second launcher waits", func() bool { return strings.Contains(out.String(), "Waiting up to") })
+	cmdtest.AssertLacks(t, out.String(), "Backfill of group")
+	if err := os.WriteFile(release, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := <-code; got != 0 {
+		t.Errorf("exit code %d:\n%s", got, out.String())
 	}
 }

@@ -29,25 +29,21 @@ func (p *plan) splitByKey(ctx context.Context, k *remote.Kafka) error {
 	p.sample, err = sampleKeys(ctx, k, p.remaining, len(p.parts))
 	p.object(err, false)
 
-	p.stillness, err = preflight.CheckProduction(ctx, k, p.rangeFile())
+	p.production, err = preflight.CheckProduction(ctx, k, p.remainingFile())
 	if _, isFailure := errors.AsType[*part.Failure](err); !isFailure {
 		return err
 	}
 	if !p.options.AssumePaused {
-		err = fmt.Errorf("%w, so it could process newer records first.\n%s", err, p.describePreparation())
+		err = fmt.Errorf("%w.\n%s", err, p.adviseOnRefusal())
 	}
 	p.object(err, p.options.AssumePaused)
 	return nil
 }
 
-func (p *plan) describePreparation() string {
-	return fmt.Sprintf("A backfill by key needs this order: 'groups pause %s --execute', or stop its consumers if they have "+
-		"no sidecars; then 'groups seek --to latest --save FILE'; then the backfill of that file.\n"+
-		"If the group does stand still at the end of the file, but keeps its offsets out of Kafka, add --assume-paused",
-		phrase.ShellQuote(p.group))
+// remainingFile returns the ranges at whose end production must stand still. A partition that is finished does not count.
+func (p *plan) remainingFile() rangefile.File {
+	return rangefile.File{Group: p.group, Ranges: p.remaining}
 }
-
-func (p *plan) rangeFile() rangefile.File { return rangefile.File{Group: p.group, Ranges: p.file} }
 
 // printKeySplit prints what a split by key gains and costs.
 func (p *plan) printKeySplit(w io.Writer, workers int) {
@@ -73,7 +69,7 @@ func (p *plan) printKeySplit(w io.Writer, workers int) {
 	switch {
 	case gainOverGroup >= minGain:
 	case isSkewed || (gain < minGain && workers > 1):
-		fmt.Fprintln(w, "That gains little, because most records have the same key, or none. "+
+		fmt.Fprintln(w, "That gains little, because the keys are missing, too few or too uneven. "+
 			"If order can be given up, leave out --by-key: the split by offset spreads any records.")
 	default:
 		fmt.Fprintln(w, "That gains little. Raise --workers above the number of partitions.")
@@ -90,7 +86,7 @@ func times(n int) string {
 // describeOrder returns the conditions of the order that a backfill by key keeps.
 func (p *plan) describeOrder() string {
 	text := "Each key's records in a partition are delivered in order, and a failure repeats some, in order.\n"
-	switch p.stillness {
+	switch p.production.Stillness {
 	case preflight.Paused:
 		text += "The group is paused, and must stay so. Kafka cannot show that its members have revoked their " +
 			"partitions, so 'groups pause' must have succeeded.\n"
@@ -99,9 +95,6 @@ func (p *plan) describeOrder() string {
 	}
 	if p.options.AssumePaused {
 		text += "With --assume-paused, nothing checks that production stands still.\n"
-	}
-	if len(p.ledger.done) > 0 {
-		text += "If the earlier run was not by key, its keys may have ended with a stale value.\n"
 	}
 	if gaps := tuning.DescribeGaps(p.file); gaps != "" {
 		text += gaps + "\n"

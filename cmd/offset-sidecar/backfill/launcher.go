@@ -72,7 +72,7 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 		plan: p, invocation: c, dir: dir, exits: make(chan *process), strays: make(chan error, 1),
 		running: map[int]*process{}, failures: map[int][]*part.Failure{}, warned: map[string]bool{},
 	}
-	if err := rangefile.Write(l.rangesPath(), p.rangeFile()); err != nil {
+	if err := rangefile.Write(l.rangesPath(), rangefile.File{Group: p.group, Ranges: p.file}); err != nil {
 		return err
 	}
 	for index := range p.parts {
@@ -120,8 +120,12 @@ func (l *launcher) unfinished() error {
 		return nil
 	}
 	left := slices.Concat(l.parts...).Count()
-	return fmt.Errorf("%w\nNot done: %d of %s, with %s. The next run continues with those",
-		l.problem, count, phrase.Quantity(len(l.parts), "part"), offsets(left))
+	next := "continues with those"
+	if l.options.ByKey {
+		next = "processes those offsets for all keys"
+	}
+	return fmt.Errorf("%w\nNot done: %d of %s, with %s. The next run %s",
+		l.problem, count, phrase.Quantity(len(l.parts), "part"), offsets(left), next)
 }
 
 // rangesPath returns the workers' copy of the range file. Unlike the user's, it does not change.
@@ -333,8 +337,8 @@ func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 	}
 	switch {
 	case hasJoined && l.options.ByKey:
-		l.logf("Part %d is not done, and the next run will repeat every key from where this part began or settled: %v.",
-			p.index, failure)
+		l.logf("Part %d is not done, and the next run will repeat all keys in up to %s: %v.",
+			p.index, offsets(l.parts[p.index].Count()), failure)
 	case hasJoined:
 		l.logf("Part %d is not done, and the next run will repeat %s: %v.", p.index, repeated, failure)
 	}

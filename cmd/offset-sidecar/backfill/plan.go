@@ -37,8 +37,8 @@ type plan struct {
 	overruled  []error  // the objections that a flag has lifted
 
 	// Only by key.
-	sample    *keySample
-	stillness preflight.Stillness
+	sample     *keySample
+	production preflight.Production
 }
 
 func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, err error) {
@@ -57,9 +57,9 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 	}
 	p.remaining = p.file.Subtract(p.ledger.done)
 	if len(p.remaining) == 0 {
-		if r.options.ByKey {
+		if r.options.ByKey && len(p.file) > 0 {
 			// This only decides whether the last step is still to be printed.
-			p.stillness, _ = preflight.CheckProduction(ctx, k, p.rangeFile())
+			p.production, _ = preflight.CheckProduction(ctx, k, rangefile.File{Group: p.group, Ranges: p.file})
 		}
 		return p, nil
 	}
@@ -94,7 +94,7 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 	}
 
 	// A copy that joins a paused group gets none of the file's partitions. The listener is usually what has paused it.
-	if p.stillness != preflight.Paused {
+	if p.production.Stillness != preflight.Paused {
 		p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
 	}
 	return p, nil
@@ -129,6 +129,9 @@ func (p *plan) print(w io.Writer) {
 	if done := p.file.Intersect(p.ledger.done).Count(); done > 0 {
 		fmt.Fprintf(w, "Already done in an earlier run: %s of %s. To process them again, delete %s.\n",
 			phrase.Thousands(done), offsets(p.file.Count()), p.donePath)
+		if p.options.ByKey {
+			fmt.Fprintln(w, "If that run was not by key, its keys may have ended with a stale value.")
+		}
 	}
 	if left == 0 {
 		fmt.Fprintf(w, "%s has no records left to process.\n", p.path)

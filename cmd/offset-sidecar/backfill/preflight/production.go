@@ -31,76 +31,89 @@ const (
 	Stopped             // it has no members
 )
 
+// Production is what the upstream cluster shows of the real group.
+type Production struct {
+	Stillness Stillness
+	// HasSidecars is set if the group has a placeholder member or a pause.
+	HasSidecars bool
+	Committed   map[group.Partition]int64
+}
+
 // CheckProduction checks that the real group stands still at the end of a range file, as a backfill by key needs. If it
-// does not, the error is a *part.Failure with the cause part.Unordered.
-func CheckProduction(ctx context.Context, k *remote.Kafka, file rangefile.File) (Stillness, error) {
-	// The offsets are read last, because a member commits before it leaves.
-	members, err := k.Members(ctx, kadm.ListedGroup{Group: file.Group})
-	var offsets []group.Offset
-	if err == nil {
-		offsets, err = lookup.FetchOffsets(ctx, k.Raw, file.Group)
-		if err != nil {
-			err = k.WrapErr("fetching offsets of group "+phrase.Group(file.Group), err)
-		}
-	}
+// does not, the error is a *part.Failure with the cause part.Unordered, and the result has what could be read.
+func CheckProduction(ctx context.Context, k *remote.Kafka, file rangefile.File) (Production, error) {
+	members, offsets, err := readGroup(ctx, k, file.Group)
 	if errors.Is(err, kerr.GroupAuthorizationFailed) || errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return Unchecked, part.Failuref(part.Unordered, "cannot check that production stands still: %v; "+
+		return Production{}, part.Failuref(part.Unordered, "cannot check that production stands still: %v; "+
 			"set --upstream-config to a login that may describe the group", err)
 	}
 	if err != nil {
-		return Unchecked, err
+		return Production{}, err
 	}
 
-	stillness, problem := judgeProduction(file, members, offsets)
+	production, problem := judgeProduction(file.Ranges, members, offsets)
 	if problem != "" {
-		return Unchecked, part.Failuref(part.Unordered, "group %s %s", phrase.Group(file.Group), problem)
+		return production, part.Failuref(part.Unordered, "group %s %s", phrase.Group(file.Group), problem)
 	}
-	return stillness, nil
+	return production, nil
 }
 
-// judgeProduction returns why a group with these upstream members and offsets stands still, or else what is wrong with it.
-func judgeProduction(file rangefile.File, members []remote.Member, offsets []group.Offset) (_ Stillness, problem string) {
-	isPlaceholder := func(m remote.Member) bool { return len(remote.ClaimingClusters([]remote.Member{m})) > 0 }
-	if direct := slices.DeleteFunc(slices.Clone(members), isPlaceholder); len(direct) > 0 {
-		return Unchecked, fmt.Sprintf("has members (%s), and only stands still while they are stopped",
-			remote.FormatMembers(direct))
+// readGroup reads the offsets last, because a member commits before it leaves.
+func readGroup(ctx context.Context, k *remote.Kafka, id string) ([]remote.Member, []group.Offset, error) {
+	members, err := k.Members(ctx, kadm.ListedGroup{Group: id})
+	if err != nil {
+		return nil, nil, err
 	}
+	offsets, err := lookup.FetchOffsets(ctx, k.Raw, id)
+	if err != nil {
+		return nil, nil, k.WrapErr("fetching offsets of group "+phrase.Group(id), err)
+	}
+	return members, offsets, nil
+}
 
-	committed := map[group.Partition]int64{}
+// judgeProduction interprets a group's upstream members and offsets. problem says why the group does not stand still at the
+// end of the ranges, or is "".
+func judgeProduction(ranges rangefile.Ranges, members []remote.Member, offsets []group.Offset) (p Production, problem string) {
+	p.Committed = map[group.Partition]int64{}
 	var control group.Control
 	for _, o := range offsets {
 		switch {
 		case o.Offset >= 0:
-			committed[o.Partition] = o.Offset
+			p.Committed[o.Partition] = o.Offset
 		case o.Partition == group.PauseCopyPartition:
 			// A copy that is empty or unreadable shows no pause.
 			_ = json.Unmarshal([]byte(o.Metadata), &control)
 		}
 	}
 
+	isPlaceholder := func(m remote.Member) bool { return len(remote.ClaimingClusters([]remote.Member{m})) > 0 }
+	p.HasSidecars = len(control.Pauses) > 0 || slices.ContainsFunc(members, isPlaceholder)
+	if direct := slices.DeleteFunc(slices.Clone(members), isPlaceholder); len(direct) > 0 {
+		return p, fmt.Sprintf("has members (%s)", remote.FormatMembers(direct))
+	}
+
 	stillness := Paused
-	for _, r := range file.Ranges.Spans() {
+	for _, r := range ranges.Spans() {
 		partition := group.Partition{Topic: r.Topic, Index: r.Partition}
 		name := phrase.Partition(r.Topic, r.Partition)
 		pause := control.Pauses.Of(partition)
-		offset, hasOffset := committed[partition]
+		offset, hasOffset := p.Committed[partition]
 
 		switch {
 		case pause != nil && !pause.Until.IsZero():
-			return Unchecked, fmt.Sprintf("is paused in %s only until %s, and not without a time limit",
-				name, phrase.TimeArg(pause.Until))
+			return p, fmt.Sprintf("has a time limit on its pause of %s, which ends at %s", name, phrase.TimeArg(pause.Until))
 		case pause == nil && len(members) > 0:
-			return Unchecked, "runs in its sidecars, and is not paused in " + name
+			return p, "runs in its sidecars, and is not paused in " + name
 		case !hasOffset:
-			return Unchecked, fmt.Sprintf("has no offset in %s in Kafka, where the range file stops at %d", name, r.Stop)
+			return p, fmt.Sprintf("has no offset in %s in Kafka, where the range file stops at %d", name, r.Stop)
 		case offset != r.Stop:
-			return Unchecked, fmt.Sprintf("is at offset %d of %s in Kafka, but the range file stops at %d",
-				offset, name, r.Stop)
+			return p, fmt.Sprintf("is at offset %d of %s in Kafka, but the range file stops at %d", offset, name, r.Stop)
 		case pause == nil:
 			stillness = Stopped
 		}
 	}
-	return stillness, ""
+	p.Stillness = stillness
+	return p, ""
 }
 
 // HoldProduction returns nil once production has stood still for a wait, in which it can finish the records that it had

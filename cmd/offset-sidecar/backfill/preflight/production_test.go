@@ -48,9 +48,9 @@ func TestProductionStandsStillOnlyIfPausedOrEmptyAtTheFilesEnd(t *testing.T) {
 			{Partition: group.Partition{Topic: "t", Index: 1}, Offset: 10},
 			{Partition: group.PauseCopyPartition, Offset: -1, Metadata: string(copied)},
 		}
-		got, problem := judgeProduction(file, test.members, offsets)
-		if got != test.want || !strings.Contains(problem, test.problem) || (problem == "") != (test.problem == "") {
-			t.Errorf("%s: got %v and %q, want %v and %q", name, got, problem, test.want, test.problem)
+		got, problem := judgeProduction(file.Ranges, test.members, offsets)
+		if got.Stillness != test.want || !strings.Contains(problem, test.problem) || (problem == "") != (test.problem == "") {
+			t.Errorf("%s: got %v and %q, want %v and %q", name, got.Stillness, problem, test.want, test.problem)
 		}
 	}
 }

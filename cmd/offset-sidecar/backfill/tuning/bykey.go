@@ -15,7 +15,8 @@ import (
 const KeyCautions = `Do not use --by-key for an application that:
   - ignores offsets below the highest that it has stored. It would lose most records in silence, with exit code 0.
   - has state, an order or files that span the keys of a partition, as a sink that names files by offset does.
-  - keeps its own position, for example in its database. That is refused unless a range starts with its log.`
+  - keeps its own position, for example in its database. A worker detects that, except in a range that
+    starts at the oldest record.`
 
 // DescribeGaps returns a warning if a file leaves out offsets between two ranges of a partition, or "".
 func DescribeGaps(file rangefile.Ranges) string {

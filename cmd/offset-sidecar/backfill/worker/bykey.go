@@ -35,6 +35,9 @@ func (t *task) chooseKeys(c *subcommand.Invocation) error {
 		return c.UsageError("the range file has no ranges")
 	}
 	t.Ranges = given.Ranges
+
+	// Production may move in the partitions that this part has finished.
+	t.file.Ranges = t.file.Ranges.From(t.Ranges)
 	return nil
 }
 

@@ -99,11 +99,32 @@ func (s *liveSeek) stillness() preflight.Stillness {
 	return preflight.Unchecked
 }
 
+// needsPause reports whether a backfill by key would need a pause first. Without one, Kafka cannot show that a group with
+// sidecars stands still.
+func (s *savedSkips) needsPause(ctx context.Context, k *kafkaClient) bool {
+	if s.stillness != preflight.Stopped {
+		return s.stillness != preflight.Paused
+	}
+	connected, err := k.identify(ctx, commandGroup(s.invocation))
+	return err == nil && connected.kind != plainBroker
+}
+
+// groupCommand returns a pause or resume of the whole group.
+func (s *savedSkips) groupCommand(action group.Action) string {
+	c := s.invocation
+	return fmt.Sprintf("offset-sidecar groups %s %s%s --execute", action, phrase.ShellQuote(c.Args[0]), remote.RepeatAddress(c))
+}
+
 // printBackfillByKey prints the command that processes the saved file in order.
 func (s *savedSkips) printBackfillByKey(ctx context.Context, k *kafkaClient) {
-	phrase.Fprintf(s.invocation.Stdout, "The group reads nothing now, so --by-key can keep each key in order. "+
-		"Leave the group as it is until that has succeeded.\n"+
-		"To plan the backfill, with the COMMAND that starts the application (see %s):\n  %s -- COMMAND\n"+
+	out := s.invocation.Stdout
+	fmt.Fprintln(out, "The group reads nothing now, so --by-key can keep each key in order. "+
+		"It must read nothing until that has succeeded.")
+	if s.needsPause(ctx, k) {
+		phrase.Fprintf(out, "It has sidecars, so first pause it. That is refused for 30s after a seek without --live:\n  %s\n",
+			s.groupCommand(group.PauseAction))
+	}
+	phrase.Fprintf(out, "To plan the backfill, with the COMMAND that starts the application (see %s):\n  %s -- COMMAND\n"+
 		"If order does not matter, leave out --by-key. The group can then read new records meanwhile.\n",
 		backfillGuide, s.commandByKey(ctx, k))
 }
@@ -116,20 +137,16 @@ func (s *savedSkips) commandByKey(ctx context.Context, k *kafkaClient) string {
 // printStepsByKey prints all steps of a backfill by key, for a seek that is only planned.
 func (s *savedSkips) printStepsByKey(ctx context.Context, k *kafkaClient) {
 	c := s.invocation
-	id := phrase.ShellQuote(c.Args[0])
-
 	selected, _ := parseSelection(c)
-	seek := "offset-sidecar groups seek " + id + cmp.Or(topicArgs(selected...), " --all-topics") +
+	seek := "offset-sidecar groups seek " + phrase.ShellQuote(c.Args[0]) + cmp.Or(topicArgs(selected...), " --all-topics") +
 		remote.RepeatFlags(c, "to", "save") + remote.ExecuteFlags(c)
 	steps := []string{seek, s.commandByKey(ctx, k) + " --execute -- COMMAND"}
 
-	if s.stillness == preflight.Stopped {
-		phrase.Fprintf(c.Stdout, "To keep each key in order, leave the consumers stopped until these steps have succeeded:\n")
+	if s.stillness == preflight.Paused || s.needsPause(ctx, k) {
+		fmt.Fprintln(c.Stdout, "To keep each key in order, pause the group before it moves:")
+		steps = slices.Concat([]string{s.groupCommand(group.PauseAction)}, steps, []string{s.groupCommand(group.ResumeAction)})
 	} else {
-		phrase.Fprintf(c.Stdout, "To keep each key in order, pause the group before it moves:\n")
-		flags := remote.RepeatAddress(c) + " --execute"
-		steps = slices.Insert(steps, 0, "offset-sidecar groups pause "+id+flags)
-		steps = append(steps, "offset-sidecar groups resume "+id+flags)
+		fmt.Fprintln(c.Stdout, "To keep each key in order, leave the consumers stopped until these steps have succeeded:")
 	}
 	fmt.Fprintf(c.Stdout, "  %s\n\n", phrase.EscapeLines(strings.Join(steps, " &&\n  ")))
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
@@ -166,5 +167,20 @@ func TestOnlyAGroupThatStandsStillIsOfferedABackfillByKey(t *testing.T) {
 		cmdtest.AssertLacks(t, g.expect("explain g", exit.OK, "groups\\s+resume"), "--by-key")
 		cmdtest.AssertLacks(t, g.expect("seek g --topic t:1,2"+seek, exit.OK, "backfill .*gap.json .*--by-key"), "resume")
 		g.expect("explain g", exit.OK, `(?s)--by-key.*succeeded.*groups\s+resume`)
+	})
+}
+
+// The placeholder member of a stopped group looks like that of a running one.
+func TestStoppedGroupWithSidecarsIsPausedBeforeABackfillByKey(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startLiveGroup(t, kgo.DisableAutoCommit())
+		seek := " --topic t --to latest --execute --save "
+		g.expect("seek idle"+seek+filepath.Join(t.TempDir(), "gap.json"), exit.OK, "(?s)groups pause idle --execute.*--by-key")
+		time.Sleep(31 * time.Second)
+		g.expect("pause idle --execute", exit.OK)
+
+		out := g.expect("seek direct --bootstrap "+g.upstream+seek+filepath.Join(t.TempDir(), "gap.json"), exit.OK, "--by-key")
+		cmdtest.AssertLacks(t, out, "pause")
 	})
 }
