@@ -17,6 +17,7 @@ import (
 
 var program sidecartest.Program = func(p *subcommand.Program, process daemon.Process) {
 	p.Version = versionText()
+	p.Examples = firstSteps
 	p.Subcommands = (&launcher{process}).commands
 }
 

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/urfave/cli/v2"
 )
@@ -29,8 +28,7 @@ func TestConfigurationReferenceIsUpToDate(t *testing.T) {
 }
 
 func TestCLIReferenceIsUpToDate(t *testing.T) {
-	app := (&subcommand.Program{Subcommands: (&launcher{}).commands}).Application()
-	checkGenerated(t, "docs/reference/cli.md", commandSections(leafCommands("", app.Commands)))
+	checkGenerated(t, "docs/reference/cli.md", commandSections(leafCommands("", topCommand().Commands)))
 }
 
 // checkGenerated compares the text between a page's two markers with want, or replaces it if -update is set.
@@ -169,6 +167,9 @@ func commandSections(commands []commandDoc) string {
 		repeats := func(other commandDoc) bool { return other.path != c.path && other.Description == c.Description }
 		if c.Description != "" && !slices.ContainsFunc(commands, repeats) {
 			page.WriteString("\n" + c.Description + "\n")
+		}
+		if c.UsageText != "" {
+			page.WriteString("\n```sh\n" + c.UsageText + "\n```\n")
 		}
 		if rows != "" {
 			page.WriteString("\n" + flagTableHeader + rows)

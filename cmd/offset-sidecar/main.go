@@ -1,7 +1,7 @@
 // Offset-sidecar is a Kafka proxy that also coordinates one application's consumer groups and stores their offsets. See
 // README.md for usage and ARCHITECTURE.md for the packages.
 //
-// This package has the table of subcommands, and 'run' and 'dev'. Its subpackages are private to it:
+// This package has the table of subcommands, their examples, and 'run' and 'dev'. Its subpackages are private to it:
 //
 //	subcommand   declares subcommands, their flags and their help
 //	ctl/...      the operators' subcommands, such as 'groups', 'status', 'doctor' and 'adopt', and their clients
@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill"
@@ -37,6 +38,7 @@ func main() {
 	l := &launcher{daemon.Process{Signals: signals, Exit: os.Exit, MemoryLimit: memory}}
 	p := subcommand.Program{
 		Version:     versionText(),
+		Examples:    firstSteps,
 		Subcommands: l.commands,
 		Stdout:      os.Stdout,
 		Stderr:      os.Stderr,
@@ -48,45 +50,59 @@ func main() {
 	os.Exit(p.Run(os.Args))
 }
 
-// commands returns all subcommands.
+// commands returns all subcommands, in the order of the help.
 func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
-	return []*cli.Command{
-		p.NewCommand("run [-- COMMAND…]",
-			"run a sidecar in front of a Kafka cluster; with COMMAND, also run it and exit when it does",
-			l.run, subcommand.Flags("run")),
-		p.NewCommand("dev [-- COMMAND…]",
-			"run a sidecar with an embedded Kafka broker, for local development",
-			l.dev, demoFlag, subcommand.Flags("dev")),
-		subcommand.CommandGroup("config", "inspect the configuration",
-			p.NewCommand("print",
-				"print the settings of 'run' and their sources, as YAML that --config accepts",
-				configPrint, subcommand.Flags("run"))),
-		p.NewCommand("status",
-			"show the status of the local sidecar and its cluster",
-			local.Status, subcommand.ViewFlags()),
-		p.NewCommand("members",
-			"list the cluster's sidecars with their roles, replication lag and addresses",
-			local.Members, subcommand.ViewFlags()),
-		groups.Command(p),
-		backfill.Command(p),
-		worker.Command(p, l.openWorkerSidecar),
-		p.NewCommand("doctor",
-			"check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
-			checks.Doctor, subcommand.Flags("run"), checks.DoctorFlags, subcommand.OutputFlag),
-		migrate.Command(p),
-		p.NewCommand("trace GROUP [TIME]",
-			"trace every request of a group for a limited time, regardless of sampling",
-			local.Trace, subcommand.Flags("run", "admin")),
-		local.Wait(p), local.Handover(p), local.Shutdown(p),
-		p.NewCommand("recover", "recover from a lost quorum using one sidecar's data directory",
-			local.Recover, subcommand.Flags("run", "data-dir", "cluster"), subcommand.ExecuteFlag, subcommand.OutputFlag),
-		manifest.Command(p),
-		p.NewCommand("completion SHELL",
-			"print a script that makes bash, zsh or fish complete commands and flags",
-			subcommand.Completion),
-		p.NewCommand("version", "print the version", printVersion),
-		p.NewCommand("help [COMMAND]", "show help for a command", subcommand.Help),
-	}
+	all := slices.Concat(
+		subcommand.Section("Try it",
+			p.NewCommand("dev [-- COMMAND…]",
+				"run a sidecar with an embedded Kafka broker; --demo adds a small shop to try the commands on",
+				l.dev, demoFlag, subcommand.Flags("dev"))),
+
+		subcommand.Section("Diagnose and control consumer groups",
+			groups.Command(p),
+			backfill.Command(p),
+			p.NewCommand("trace GROUP [TIME]",
+				"trace every request of a group for a limited time, regardless of sampling",
+				local.Trace, subcommand.Flags("run", "admin"))),
+
+		subcommand.Section("Deploy sidecars",
+			p.NewCommand("run [-- COMMAND…]",
+				"run a sidecar in front of a Kafka cluster; with COMMAND, also run it and exit when it does",
+				l.run, subcommand.Flags("run")),
+			manifest.Command(p),
+			p.NewCommand("doctor",
+				"check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
+				checks.Doctor, subcommand.Flags("run"), checks.DoctorFlags, subcommand.OutputFlag),
+			subcommand.CommandGroup("config", "inspect the configuration",
+				p.NewCommand("print",
+					"print the settings of 'run' and their sources, as YAML that --config accepts",
+					configPrint, subcommand.Flags("run")))),
+
+		subcommand.Section("Migrate groups", migrate.Command(p), local.Handover(p)),
+
+		subcommand.Section("Operate sidecars",
+			p.NewCommand("status",
+				"show the status of the local sidecar and its cluster",
+				local.Status, subcommand.ViewFlags()),
+			p.NewCommand("members",
+				"list the cluster's sidecars with their roles, replication lag and addresses",
+				local.Members, subcommand.ViewFlags()),
+			local.Wait(p),
+			local.Shutdown(p),
+			p.NewCommand("recover", "recover from a lost quorum using one sidecar's data directory",
+				local.Recover, subcommand.Flags("run", "data-dir", "cluster"), subcommand.ExecuteFlag,
+				subcommand.OutputFlag)),
+
+		subcommand.Section("Other",
+			p.NewCommand("help [COMMAND]", "show help for a command", subcommand.Help),
+			p.NewCommand("version", "print the version", printVersion),
+			p.NewCommand("completion SHELL",
+				"print a script that makes bash, zsh or fish complete commands and flags",
+				subcommand.Completion),
+			worker.Command(p, l.openWorkerSidecar)),
+	)
+	addHelp("", all)
+	return all
 }
 
 func configPrint(c *subcommand.Invocation) error {

@@ -56,6 +56,12 @@ func GroupArgs(groups ...string) string {
 
 var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
+// SeeHelp says where to read more. It names a subcommand's help before a page of the manual or of the examples, because
+// the binary and the image come without those.
+func SeeHelp(subcommand, page string) string {
+	return "see 'offset-sidecar " + subcommand + " --help' or " + page
+}
+
 // ShellQuote quotes word for a shell, if necessary.
 func ShellQuote(word string) string {
 	if shellSafe.MatchString(word) {

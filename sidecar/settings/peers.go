@@ -277,7 +277,7 @@ func (p *PeersConfig) validateSecurity() error {
 	for _, b := range []struct{ flag, addr string }{{"--gossip", p.Gossip}, {"--peer", p.Peer}} {
 		if host, _, _ := net.SplitHostPort(b.addr); !IsLoopback(host) {
 			return fmt.Errorf("%s %s is not on loopback and peers are not authenticated: "+
-				"set a secret shared by all sidecars (--join-token-file or --join-token), "+
+				"set a secret shared by all sidecars (--join-token-file), "+
 				"or certificates (--peer-cert, --peer-key and --peer-ca, plus --gossip-key-file), "+
 				"or, on a trusted network, --insecure-peers", b.flag, b.addr)
 		}

@@ -89,6 +89,7 @@ func (p *Program) rerunWithFlagsFirst(c *Invocation, first int) error {
 func CommandGroup(name, short string, subcommands ...*cli.Command) *cli.Command {
 	return &cli.Command{
 		Name: name, Usage: short, HideHelpCommand: true, OnUsageError: usageError, Subcommands: subcommands,
+		CustomHelpTemplate: groupHelpTemplate,
 	}
 }
 

@@ -17,15 +17,25 @@ const (
 	usageWidth = 80
 )
 
+// The parts that both help templates have. See SetExamples for UsageText.
+const (
+	examplesTemplate = `{{if .UsageText}}
+
+EXAMPLES:
+   {{examples .UsageText}}{{end}}`
+
+	descriptionTemplate = `{{if .Description}}
+
+DESCRIPTION:
+   {{template "descriptionTemplate" .}}{{end}}`
+)
+
 // commandHelpTemplate renders a subcommand's help. Unlike cli's default template, it keeps flags and headings in order.
 const commandHelpTemplate = `NAME:
    {{template "helpNameTemplate" .}}
 
 USAGE:
-   {{template "usageTemplate" .}}{{if .Description}}
-
-DESCRIPTION:
-   {{template "descriptionTemplate" .}}{{end}}
+   {{.HelpName}} [command options]{{with .ArgsUsage}} {{.}}{{end}}` + examplesTemplate + descriptionTemplate + `
 
 OPTIONS:{{$heading := ""}}{{range .VisibleFlags}}{{if ne .GetCategory $heading}}{{$heading = .GetCategory}}
 
@@ -33,9 +43,43 @@ OPTIONS:{{$heading := ""}}{{range .VisibleFlags}}{{if ne .GetCategory $heading}}
    {{fold .String}}{{end}}
 `
 
+// groupHelpTemplate renders the help of the program or of a command group. Unlike cli's default template, it keeps the
+// sections in order.
+const groupHelpTemplate = `NAME:
+   {{template "helpNameTemplate" .}}
+
+USAGE:
+   {{.HelpName}} command [command options]` + examplesTemplate + `
+
+COMMANDS:{{$heading := ""}}{{range .VisibleCommands}}{{if ne .Category $heading}}{{if $heading}}
+{{end}}{{$heading = .Category}}
+   {{$heading}}:{{end}}
+     {{printf "%-10s" .Name}}  {{wrap .Usage 17}}{{end}}` + descriptionTemplate + `
+
+Run '{{.HelpName}} COMMAND --help' for a command's options.
+`
+
+// Section returns commands, which the help will list under a heading.
+func Section(heading string, commands ...*cli.Command) []*cli.Command {
+	for _, c := range commands {
+		c.Category = heading
+	}
+	return commands
+}
+
+// SetExamples makes a command's help show some lines of shell. The library has no field for examples, so they go into
+// UsageText, which our templates do not otherwise need.
+func SetExamples(c *cli.Command, lines string) { c.UsageText = strings.TrimSpace(lines) }
+
+// indentExamples indents all lines but the first, and puts an empty line before each comment among them. It wraps
+// nothing, so that a command can be pasted.
+func indentExamples(lines string) string {
+	return strings.NewReplacer("\n#", "\n\n   #", "\n", "\n   ").Replace(lines)
+}
+
 func init() {
 	cli.HelpPrinter = func(w io.Writer, template string, data any) {
-		funcs := map[string]any{"fold": wrapUsage, "wrapAt": func() int { return helpWidth }}
+		funcs := map[string]any{"fold": wrapUsage, "examples": indentExamples, "wrapAt": func() int { return helpWidth }}
 		cli.HelpPrinterCustom(w, template, data, funcs)
 	}
 }

@@ -22,6 +22,7 @@ const progressInterval = 2 * time.Second
 // Program is one run of the executable. Tests replace its fields.
 type Program struct {
 	Version        string
+	Examples       string // for the top-level help; see SetExamples
 	Subcommands    func(*Program) []*cli.Command
 	Stdout, Stderr io.Writer
 	Lookup         func(string) (string, bool) // looks up an environment variable
@@ -56,15 +57,17 @@ func (p *Program) Application() *cli.App {
 		Description: "Every setting is a flag (--listen), an environment variable (OFFSET_SIDECAR_LISTEN) " +
 			"and a key (listen)\n" +
 			"in the YAML file named by --config. Flags override the environment, which overrides the file.",
-		Version:         p.Version,
-		Flags:           []cli.Flag{cli.HelpFlag},
-		HideHelpCommand: true,
-		Writer:          p.Stdout,
-		ErrWriter:       p.Stderr,
-		OnUsageError:    usageError,
-		Action:          p.unknownCommand,
-		ExitErrHandler:  func(*cli.Context, error) {}, // Run prints errors and chooses the exit code
-		Commands:        p.Subcommands(p),
+		UsageText:             strings.TrimSpace(p.Examples),
+		CustomAppHelpTemplate: groupHelpTemplate,
+		Version:               p.Version,
+		Flags:                 []cli.Flag{cli.HelpFlag},
+		HideHelpCommand:       true,
+		Writer:                p.Stdout,
+		ErrWriter:             p.Stderr,
+		OnUsageError:          usageError,
+		Action:                p.unknownCommand,
+		ExitErrHandler:        func(*cli.Context, error) {}, // Run prints errors and chooses the exit code
+		Commands:              p.Subcommands(p),
 	}
 	for _, c := range app.Commands {
 		if c.Action == nil { // a command group

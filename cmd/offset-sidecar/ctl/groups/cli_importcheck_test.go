@@ -129,7 +129,8 @@ func TestImportWarnsUnlessOffsetsAreCheckedOrTrusted(t *testing.T) {
 		g.commitEach(old, 400)
 		file := cmdtest.File(t, "offsets.csv", "g,t,0,400\n")
 
-		g.expect("import "+file+target, exit.OK, "warning: nothing shows that the file's offsets come from this cluster")
+		g.expect("import "+file+target, exit.OK, "warning: nothing shows that the file's offsets come from this cluster",
+			"see 'offset-sidecar groups import --help'")
 		for _, source := range []string{file, "--from " + old} {
 			cmdtest.AssertLacks(t, g.expect("import --trust-offsets "+source+target, exit.OK, "1 offset to change"), "warning")
 		}

@@ -14,7 +14,11 @@ import (
 // Command returns the 'groups' subcommands. Each needs one address: a sidecar's admin or client port, or a broker.
 func Command(p *subcommand.Program) *cli.Command {
 	return subcommand.CommandGroup("groups", "inspect groups, pause them, and reset, export or import their offsets",
-		slices.Concat(inspectCommands(p), changeCommands(p), transferCommands(p))...)
+		slices.Concat(
+			subcommand.Section("Inspect groups", inspectCommands(p)...),
+			subcommand.Section("Change a group", changeCommands(p)...),
+			subcommand.Section("Back up and restore offsets", transferCommands(p)...),
+		)...)
 }
 
 // inspectCommands returns the subcommands that report on groups.

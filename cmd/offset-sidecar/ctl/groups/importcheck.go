@@ -31,11 +31,10 @@ const (
 	slowFailure = 3 * time.Second
 )
 
-const (
-	movingGuide = `"Moving to another Kafka cluster" in docs/guides/clustering.md`
-	uncheckable = "in a copy of a topic, such as MirrorMaker's, the same offset can be another record, " +
-		"and the group would skip some; see " + movingGuide
-)
+// uncheckable says why it matters that offsets were not compared with their records.
+var uncheckable = "in a copy of a topic, such as MirrorMaker's, the same offset can be another record, " +
+	"and the group would skip some; " +
+	phrase.SeeHelp("groups import", "docs/guides/clustering.md#moving-to-another-kafka-cluster")
 
 // logComparison compares the logs of the cluster at --from with those into which offsets are imported.
 type logComparison struct {
