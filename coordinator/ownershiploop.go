@@ -33,7 +33,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 	c.mirror = mirror.New(config, localTopic, mirrorLoop{c}, upstream, c.logger, c.metrics)
 	c.ownershipConfig = ownership.Config{
 		Modes:                 config.Modes,
-		Transactions:          config.Transactions,
+		EmbeddedBroker:        config.EmbeddedBroker,
 		RequireImport:         config.RequireImport,
 		RejectDirect:          config.RejectDirect,
 		MirrorEvery:           config.Every,

@@ -30,6 +30,9 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 	if err := checkDemo(c, child, config); err != nil {
 		return err
 	}
+	if c.Bool("demo") && config.Log.Format == "auto" { // a person reads it, even without a terminal
+		config.Log.Format = "text"
+	}
 	logger, kafkaDir := newLogger(c.Stderr, config), ""
 	if config.DataDir != "" { // the broker and the sidecar each get a subdirectory
 		kafkaDir = filepath.Join(config.DataDir, "kafka")
@@ -47,18 +50,16 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 	}
 	config.FreePorts = child != nil // it finds the addresses in its environment
 	config.Upstream.Seeds = kafka.Addrs()
-	// Nothing else uses the embedded broker's groups.
-	config.Mirror.Transactions, config.Mirror.Every = true, time.Second
+	config.Mirror.EmbeddedBroker = true
+	config.Mirror.Every = time.Second
 	if c.Bool("demo") {
 		return l.serveDemo(c, config, logger)
 	}
-	return l.serve(c, child, config, logger, func(s *daemon.Sidecar) {
+	return l.serve(c, child, config, logger, func(s *daemon.Sidecar) error {
 		if child == nil { // do not mix the banner into the child's output
 			fmt.Fprintf(c.Stdout, devBanner, s.Addr(), storageNote(kafkaDir), dashboardNote(s.Status().Admin))
 		}
-		if l.process.OnReady != nil {
-			l.process.OnReady(s)
-		}
+		return nil
 	})
 }
 

@@ -46,18 +46,16 @@ func (l *launcher) serveDemo(c *subcommand.Invocation, config *settings.Config, 
 
 	withShop := *l
 	withShop.process.OnDrain = closeShop
-	return withShop.serve(c, nil, config, logger, func(s *daemon.Sidecar) {
+	return withShop.serve(c, nil, config, logger, func(s *daemon.Sidecar) error {
 		tour := demo.Tour{Executable: executable, Bootstrap: settings.DialAddr(s.Addr()), Admin: s.Status().Admin}
 		tour.Flags = addressFlags(tour.Bootstrap, tour.Admin)
 
-		if shop, err = demo.Open(tour.Bootstrap, logger); err != nil {
-			logger.Error("cannot start the demo", "err", err)
-			return
+		shop, err = demo.Open(tour.Bootstrap, logger)
+		if err != nil {
+			return fmt.Errorf("cannot start the demo's shop: %w", err)
 		}
 		fmt.Fprint(c.Stdout, tour)
-		if l.process.OnReady != nil {
-			l.process.OnReady(s)
-		}
+		return nil
 	})
 }
 

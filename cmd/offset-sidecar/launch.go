@@ -32,13 +32,14 @@ func (l *launcher) run(c *subcommand.Invocation) error {
 	}
 	logger := newLogger(c.Stderr, config)
 	config.FallBackToClientRole(logger)
-	return l.serve(c, child, config, logger, l.process.OnReady)
+	return l.serve(c, child, config, logger, nil)
 }
 
-// serve runs a sidecar, and the child command if there is one, until it stops.
+// serve runs a sidecar, and the child command if there is one, until it stops. onReady, which may be nil, is
+// called before the process's own OnReady.
 func (l *launcher) serve(
 	c *subcommand.Invocation, child *daemon.Command, config *settings.Config, logger *slog.Logger,
-	onReady func(*daemon.Sidecar),
+	onReady func(*daemon.Sidecar) error,
 ) error {
 	if names := settings.UnknownVariables(c.Environ()); names != nil {
 		logger.Warn("ignoring unknown environment variables", "names", strings.Join(names, " "),
@@ -50,8 +51,24 @@ func (l *launcher) serve(
 		}
 	}
 	p := l.process
-	p.Command, p.OnReady = child, onReady
+	p.Command = child
+	p.OnReady = inOrder(onReady, l.process.OnReady)
 	return p.Serve(config, logger)
+}
+
+// inOrder returns a function that calls each hook that is not nil, until one fails.
+func inOrder(hooks ...func(*daemon.Sidecar) error) func(*daemon.Sidecar) error {
+	return func(s *daemon.Sidecar) error {
+		for _, hook := range hooks {
+			if hook == nil {
+				continue
+			}
+			if err := hook(s); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
 }
 
 // newLogger returns the process's logger.

@@ -16,8 +16,9 @@ const changeDelay = 10 * time.Millisecond
 // Config configures a Machine. Its functions must not block.
 type Config struct {
 	Modes Modes
-	// Transactions allows transactional commits in every mode.
-	Transactions bool
+	// EmbeddedBroker means that the upstream cluster is the one inside 'dev'. Nothing else uses its groups, so
+	// transactional commits work in every mode. Its data is lost with the sidecar's, so pauses need no copy there.
+	EmbeddedBroker bool
 	// RequireImport rejects the clients of a denied group that has no local offsets, instead of serving them.
 	RequireImport bool
 	// RejectDirect makes every claim exclusive.
@@ -48,7 +49,7 @@ type Config struct {
 }
 
 // Enabled reports whether any group may have offsets in both coordinators.
-func (c *Config) Enabled() bool { return c.Modes.Any() || c.Transactions }
+func (c *Config) Enabled() bool { return c.Modes.Any() || c.EmbeddedBroker }
 
 // Output is what the caller must do after calling a Machine's methods.
 type Output struct {

@@ -58,7 +58,8 @@ var (
 	errPausesOccupied    = errors.New("the group consumes " + group.OffsetsTopic + " upstream")
 )
 
-// CopyPauses has a group's pauses copied without delay. It returns nil if the upstream cluster already has the same.
+// CopyPauses has a group's pauses copied without delay. It returns nil if the upstream cluster already has the same,
+// or needs no copy.
 func (m *Machine) CopyPauses(now time.Time, id string) error {
 	m.now = now
 	e := m.track(id)
@@ -70,6 +71,8 @@ func (m *Machine) CopyPauses(now time.Time, id string) error {
 	}
 
 	switch {
+	case m.cfg.EmbeddedBroker:
+		return nil
 	case !m.isMirrored(id):
 		return errPausesNotMirrored
 	case e == nil || e.isDenied():

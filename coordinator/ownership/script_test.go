@@ -45,7 +45,7 @@ func TestScripts(t *testing.T) {
 			if d.Cmd == "reset" {
 				s = newScript(t, scriptMode(t, d))
 				s.requireImport, s.rejectDirect = d.HasArg("require-import"), d.HasArg("reject-direct")
-				s.machine.cfg.Transactions, s.hadMembers = d.HasArg("dev"), d.HasArg("had-members")
+				s.machine.cfg.EmbeddedBroker, s.hadMembers = d.HasArg("dev"), d.HasArg("had-members")
 				s.machine.cfg.RequireImport, s.machine.cfg.RejectDirect = s.requireImport, s.rejectDirect
 			} else {
 				s.directive(d)

@@ -34,7 +34,7 @@ var NoTransactions = kerr.UnsupportedForMessageFormat.Code
 // WhyPrivate returns the reason if the configuration keeps a group's offsets from the upstream cluster, or nil.
 func (c *Config) WhyPrivate(id string) *group.Problem {
 	mode := c.Modes.Of(id)
-	if mode >= MirrorOffsets || c.Transactions {
+	if mode >= MirrorOffsets || c.EmbeddedBroker {
 		return nil
 	}
 	return &group.Problem{

@@ -78,7 +78,12 @@ func (d *demo) paste(subcommand string) string {
 	}
 	command := d.commands[0]
 	d.commands = d.commands[1:]
-	return d.run(command)
+
+	output := d.run(command)
+	if strings.Contains(output, "warning") {
+		d.t.Errorf("%q draws a warning", command)
+	}
+	return output
 }
 
 // waitListed waits until a row of 'groups list' starts with pattern, in which a space stands for several.
@@ -94,13 +99,16 @@ func (d *demo) waitListed(pattern string) {
 	})
 }
 
-// stop presses Ctrl-C, and checks that the only warning in the log was billing's.
+// stop presses Ctrl-C, and checks that the log is text, and that its only warning was billing's.
 func (d *demo) stop() {
 	rig.Check(d.t, d.Signal(syscall.SIGINT))
 	rig.ExpectExit(d.t, d.Process, 0)
+	rig.CheckContains(d.t, strings.Join(d.Lines(), "\n"), `level=WARN msg="demo: cannot process a record`)
 	for _, line := range d.Lines() {
-		isWarning := strings.Contains(line, `"level":"WARN"`) || strings.Contains(line, `"level":"ERROR"`)
-		if isWarning && !strings.Contains(line, "cannot process a record") {
+		isJSON := strings.HasPrefix(line, "{")
+		isWarning := strings.Contains(line, "level=WARN") || strings.Contains(line, "level=ERROR")
+		isUnexpected := isWarning && !strings.Contains(line, "cannot process a record")
+		if isJSON || isUnexpected {
 			d.t.Errorf("the demo logs: %s", line)
 		}
 	}

@@ -89,7 +89,7 @@ func (s *Sidecar) openCore(cluster *replicate.ClusterConfig) (c *core, err error
 	config.Memory, config.Group.Catalog = s.config.Memory, s.topicUpstream
 	c.coordinator = coordinator.New(config, c.node, s.topicUpstream, s.logger, s.metrics)
 	c.coordinator.RelayTo(s.topicUpstream)
-	if s.config.Mirror.Modes.Any() || s.config.Mirror.Transactions {
+	if s.config.Mirror.Modes.Any() || s.config.Mirror.EmbeddedBroker {
 		c.mirror = coordinator.NewMirror(c.coordinator, s.mirrorConfig(c, lastRecovery), s.topicUpstream)
 	}
 	return c, nil

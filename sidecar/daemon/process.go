@@ -17,11 +17,11 @@ import (
 // Process runs a sidecar as an operating system process. Tests replace its fields.
 type Process struct {
 	Signals     <-chan os.Signal
-	Exit        func(code int) // exits immediately
-	MemoryLimit int64          // bytes available to Go; 0 means unlimited
-	OnReady     func(*Sidecar) // called when the sidecar becomes ready; may be nil
-	OnDrain     func()         // called before the sidecar waits for its clients to disconnect; may be nil
-	Command     *Command       // the child process; may be nil
+	Exit        func(code int)       // exits immediately
+	MemoryLimit int64                // bytes available to Go; 0 means unlimited
+	OnReady     func(*Sidecar) error // called when the sidecar becomes ready, which stops if it fails; may be nil
+	OnDrain     func()               // called before the sidecar waits for its clients to disconnect; may be nil
+	Command     *Command             // the child process; may be nil
 }
 
 // Serve runs a sidecar until the child command exits or a signal or shutdown request arrives, and then drains it. A
@@ -46,6 +46,9 @@ func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 			}
 			if err == nil {
 				p.logReady(s)
+				if err := p.notifyReady(s); err != nil {
+					return err
+				}
 				err = p.Command.start(s)
 			}
 			if err != nil && p.Command != nil {
@@ -102,9 +105,13 @@ func (p *Process) logReady(s *Sidecar) {
 		"gossip", cmp.Or(s.node().GossipAddr(), "off"), "peer", cmp.Or(s.node().PeerAddr(), "off"),
 		"node", s.node().ID(), "cluster", s.config.Cluster, "data_dir", data,
 		"term", s.coordinator().Status().Term, "version", s.config.Version)
-	if p.OnReady != nil {
-		p.OnReady(s)
+}
+
+func (p *Process) notifyReady(s *Sidecar) error {
+	if p.OnReady == nil {
+		return nil
 	}
+	return p.OnReady(s)
 }
 
 // drain sends sig to the child, waits for it to exit, and keeps serving until the clients disconnect, all within

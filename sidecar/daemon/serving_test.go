@@ -39,7 +39,7 @@ func serve(t *testing.T, dir string, upstreams []string, join ...string) *testPr
 	config.Peers.Join = join
 	config.Net = memnet.Net(t)
 	s := &testProcess{ready: make(chan *Sidecar, 1), signals: make(chan os.Signal, 1), exited: make(chan error, 1)}
-	p := Process{Signals: s.signals, OnReady: func(now *Sidecar) { s.ready <- now },
+	p := Process{Signals: s.signals, OnReady: func(now *Sidecar) error { s.ready <- now; return nil },
 		Exit: func(code int) { t.Errorf("unexpected immediate exit with code %d", code) }}
 	go func() { s.exited <- p.Serve(config, slog.New(slog.NewJSONHandler(&s.log, nil))) }()
 	t.Cleanup(func() { s.stop(t) })

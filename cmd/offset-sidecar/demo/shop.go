@@ -5,9 +5,14 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
+
+// checkTimeout limits the wait for the sidecar and its broker when the shop opens.
+const checkTimeout = 30 * time.Second
 
 // Shop is the running producer and consumers.
 type Shop struct {
@@ -18,6 +23,10 @@ type Shop struct {
 
 // Open starts the shop's clients, which connect to addr. The broker must be empty, and create topics on first use.
 func Open(addr string, logger *slog.Logger) (*Shop, error) {
+	if err := checkBrokers(addr); err != nil {
+		return nil, err
+	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Shop{addr: addr, stop: stop}
 
@@ -38,6 +47,31 @@ func Open(addr string, logger *slog.Logger) (*Shop, error) {
 		}
 	}
 	return s, nil
+}
+
+// checkBrokers returns an error unless a client can reach the brokers that addr advertises. The shop's clients would
+// retry forever.
+func checkBrokers(addr string) error {
+	client, err := kgo.NewClient(kgo.SeedBrokers(addr))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
+	defer cancel()
+	metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, client)
+	if err != nil {
+		return fmt.Errorf("asking %s for its brokers: %w", addr, err)
+	}
+
+	for _, broker := range metadata.Brokers {
+		_, err := client.Broker(int(broker.NodeID)).Request(ctx, kmsg.NewPtrApiVersionsRequest())
+		if err != nil {
+			return fmt.Errorf("the broker is not reachable at %s (see --advertise-clients): %w", broker.Host, err)
+		}
+	}
+	return nil
 }
 
 // start calls run with a new client, in a goroutine that ends with ctx.

@@ -28,8 +28,7 @@ var steps = []struct{ purpose, command string }{
 	{"Get past that record.",
 		fmt.Sprintf("groups seek billing --topic %s:%d --to %d --live --execute", ordersTopic, badPartition, badOffset+1)},
 	{"Rewind shipping by 30 s, while it runs.", "groups undo shipping --to 30s --live --execute"},
-	{"Pause it for a minute. This warns, because dev copies no offsets to its broker.",
-		"groups pause shipping --until 1m --execute"},
+	{"Pause it for a minute.", "groups pause shipping --until 1m --execute"},
 }
 
 func (t Tour) String() string {
@@ -58,7 +57,7 @@ Clients:   bootstrap.servers = %s
 		fmt.Fprintf(&text, "  %s\n    %s\n", step.purpose, command)
 	}
 
-	text.WriteString("\nTo let analytics catch up, follow examples/backfill/README.md.\n")
+	fmt.Fprintf(&text, "\nTo let analytics catch up, %s.\n", phrase.SeeHelp("backfill", "examples/backfill/README.md"))
 	text.WriteString("Press Ctrl-C to stop. All data is in memory and is lost on exit.\n\n")
 	return text.String()
 }

@@ -80,7 +80,7 @@ func (program Program) start(host hostnet.Host, vars map[string]string, env, arg
 	program(p, daemon.Process{
 		Signals: i.Signals,
 		Exit:    func(code int) { i.code <- code },
-		OnReady: func(s *daemon.Sidecar) { i.ready <- s },
+		OnReady: func(s *daemon.Sidecar) error { i.ready <- s; return nil },
 		OnDrain: i.exitIfKilled,
 	})
 	subcommands := p.Subcommands

@@ -37,14 +37,13 @@ type Loop interface {
 
 // Config configures a Mirror and the ownership.Machine that it works for.
 type Config struct {
-	Modes        ownership.Modes
-	Every        time.Duration // between writes of a group's offsets
-	Promptly     bool          // write sooner than that, as far as the load allows
-	Transactions bool          // allow transactional commits in every mode
+	Modes    ownership.Modes
+	Every    time.Duration // between writes of a group's offsets
+	Promptly bool          // write sooner than that, as far as the load allows
 	// These are those of [ownership.Config].
-	RequireImport, RejectDirect bool
-	MaxClaims, MaxBacklog       int
-	IdleAfter                   time.Duration
+	RequireImport, RejectDirect, EmbeddedBroker bool
+	MaxClaims, MaxBacklog                       int
+	IdleAfter                                   time.Duration
 
 	// Cluster is the name of the sidecar cluster.
 	Cluster string

@@ -306,7 +306,7 @@ func TestAbortingClientResumesFromLastCommit(t *testing.T) {
 // This also holds before the migration has finished, and when offsets are not mirrored (as in dev).
 func TestCommittedTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 	for _, modes := range []ownership.Modes{coordinatortest.Mirroring, {}} {
-		withConfig(t, modes, func(_ *group.Config, c *mirror.Config) { c.Transactions = true }, func(w *sidecar) {
+		withConfig(t, modes, func(_ *group.Config, c *mirror.Config) { c.EmbeddedBroker = true }, func(w *sidecar) {
 			c, epoch := &fleetMember{fleet: &fleet{sidecar: w, kind: classicKinds[0]}, session: w.Session(100), owned: map[int32]int64{}}, int16(0)
 			for _, ok := c.join(); !ok; _, ok = c.join() {
 			}
