@@ -40,7 +40,7 @@ func growReceiveBuffer(conn net.Conn, size int) (memory int) {
 
 		locks, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK)
 		if err != nil {
-			// Linux before 5.14 cannot unlock a buffer.
+			// Linux before 5.15 cannot unlock a buffer.
 			set(unix.SO_RCVBUF, size)
 			_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_WINDOW_CLAMP, size)
 			memory = get(unix.SO_RCVBUF)

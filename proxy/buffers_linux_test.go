@@ -49,7 +49,7 @@ func TestReceiveWindowGrowsToFitAFrame(t *testing.T) {
 	const frame = 1 << 20
 	conn, _ := socketPair(t)
 	if _, err := socketOption(conn, unix.SOL_SOCKET, unix.SO_BUF_LOCK); err != nil {
-		t.Skip("this needs Linux 5.14:", err)
+		t.Skip("this needs Linux 5.15:", err)
 	}
 	budget := bufferBudget{limit: 16 << 20}
 	budget.add(conn).growReceive(frame)
