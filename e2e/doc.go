@@ -33,6 +33,12 @@
 // Tests with namespaces, mounts or control groups need root. Package core has none. Only debian, page, release,
 // kubernetes and compose need Debian 12 or conda, and only kubernetes needs cgroup v1.
 //
+// # Guarantees
+//
+// Each row of docs/guarantees.md names at least one test that .ci/run runs. Most of those run three sidecars and
+// franz-go clients on a fake network, with a fake broker. The tests after a semicolon use real Kafka, and are left to
+// the slower commands. All use default settings, unless the row's condition needs others.
+//
 // # Support
 //
 //	rig           fixtures and checks that the tests share; start here to write a test

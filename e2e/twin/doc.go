@@ -58,4 +58,11 @@
 // Each settle ends an episode. A stall is compared with the longest one on Kafka alone in the same episode, and gets
 // only the margins of what happened there. The partitions of healthy members are also compared on their own, so that a
 // hung member does not hide them.
+//
+// A story fails if the sidecars cause a skipped record, a lost rewind, a fatal error or an idle pod. It also fails if a
+// stall is over 10 s longer than on Kafka, or if two pods both read five more consecutive records than they do there.
+//
+// docs/performance.md#where-stalls-are-longer lists the longer stalls that are known. Only its first ten rows are
+// accepted differences, so a story that meets one of the others fails. So does TestGracefulStopsOnBusyNode with
+// -app-cpu 0.
 package twin

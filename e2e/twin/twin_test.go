@@ -122,7 +122,7 @@ func TestKnownFaultsAreFound(t *testing.T) {
 }
 
 func TestManualListsAcceptedDifferences(t *testing.T) {
-	manual, err := os.ReadFile(filepath.Join(rig.Paths(t).Root, "docs/guarantees.md"))
+	manual, err := os.ReadFile(filepath.Join(rig.Paths(t).Root, "docs/performance.md"))
 	rig.Check(t, err)
 	for _, d := range acceptedDifferences {
 		rig.CheckContains(t, string(manual), fmt.Sprintf("| %s | %.0f s |", d.name, d.margin.Seconds()))

@@ -14,7 +14,7 @@ import (
 // margin is how much longer than on Kafka alone a stall may be.
 const margin = 10 * time.Second
 
-// acceptedDifferences are the episodes that may stall longer. docs/guarantees.md shows the same list.
+// acceptedDifferences are the episodes that may stall longer. docs/performance.md shows the same list.
 var acceptedDifferences = []struct {
 	name    string
 	margin  time.Duration
