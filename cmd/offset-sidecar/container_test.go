@@ -75,7 +75,8 @@ func TestContainerDefaultsToRun(t *testing.T) {
 		t.Errorf("outside the image: %d %s", code, stderr)
 	}
 	for _, flag := range []string{"--help", "--version"} {
-		if code, out, _ := call(t, imageEnv(t), flag); code != exit.OK || strings.Contains(out, "offset-sidecar run") {
+		_, outsideImage, _ := call(t, nil, flag)
+		if code, out, _ := call(t, imageEnv(t), flag); code != exit.OK || out != outsideImage {
 			t.Errorf("%s: %d %s", flag, code, out)
 		}
 	}

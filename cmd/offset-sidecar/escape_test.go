@@ -53,7 +53,8 @@ func TestCommandsEscapeControlCharactersInNames(t *testing.T) {
 		}
 		for _, args := range commands {
 			_, stdout, stderr := call(t, env, args...)
-			text := stdout + stderr
+			// Any other mention of --help is a usage error, after which the command would have printed no name.
+			text := strings.Replace(stdout+stderr, "see 'offset-sidecar groups import --help' or", "", 1)
 			if strings.Contains(text, "\nFORGED") || strings.Contains(text, "--help") ||
 				strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) }) {
 				t.Errorf("%q prints %q", args, text)
