@@ -81,7 +81,12 @@ offset-sidecar groups import offsets.csv --group billing --execute`,
 	"backfill": `
 # Move a running group to its newest records, and process the backlog with four copies of the application
 offset-sidecar groups seek analytics --all-topics --to latest --live --save gap.json --execute
-offset-sidecar backfill gap.json --upstream kafka:9092 --workers 4 --execute -- ./app`,
+offset-sidecar backfill gap.json --upstream kafka:9092 --workers 4 --execute -- ./app
+# Process a backlog with 16 copies, and keep each key in order
+offset-sidecar groups pause billing --execute &&
+offset-sidecar groups seek billing --all-topics --to latest --live --save gap.json --execute &&
+offset-sidecar backfill gap.json --by-key --upstream kafka:9092 --workers 16 --execute -- ./app &&
+offset-sidecar groups resume billing --execute`,
 
 	"trace": `
 # Trace the group for a minute; the sidecars need OTEL_EXPORTER_OTLP_ENDPOINT
@@ -124,9 +129,9 @@ offset-sidecar recover --data-dir DIR --execute`,
 // it with phrase.SeeHelp.
 var advice = map[string]string{
 	"backfill": `
-A backfill gives up order: an old record can be processed after a newer one with the same key, and a failure
-repeats records. If the last update must win, use 'groups undo' instead. Do not backfill an application that
-ignores offsets below the highest that it has stored, because it would drop every record.
+Without --by-key, an old record can be processed after a newer one with the same key. With it, each key stays in
+order, and the group must stay paused or stopped until the backfill has succeeded. A failure repeats records. Do
+not backfill an application that ignores offsets below the highest that it has stored: it would drop records.
 
 The application must take its brokers from KAFKA_BOOTSTRAP_SERVERS, connect without TLS or SASL, and keep its
 group id. Each copy needs its own ports and files. Transactions, Kafka Streams and assign() do not work.`,

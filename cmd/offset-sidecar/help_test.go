@@ -111,7 +111,7 @@ func TestExamplesUseExistingCommandsAndFlags(t *testing.T) {
 // Messages send people to these commands' help, because the binary and the image come without the manual.
 func TestHelpHasTheAdviceOfTheGuides(t *testing.T) {
 	for path, advice := range map[string][]string{
-		"backfill":      {"gives up order", "KAFKA_BOOTSTRAP_SERVERS", "groups undo"},
+		"backfill":      {"after a newer one", "KAFKA_BOOTSTRAP_SERVERS", "must stay paused"},
 		"manifest":      {"--upstream-config", "AlterGroup"},
 		"groups import": {"MirrorMaker", "groups seek --to TIME"},
 	} {

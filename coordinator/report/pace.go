@@ -63,7 +63,7 @@ func (r *Report) adviseBackfill(add adviceFunc) {
 	if unread >= minBackfillRecords && !catchesUpSoon {
 		add("if the records' order does not matter, the group can read new ones first while extra workers " +
 			"backfill the rest; if each key must stay in order, pause the group and use 'backfill --by-key', " +
-			"which also spreads a hot partition: see docs/guides/backfill.md")
+			"which also spreads a hot partition: " + phrase.SeeHelp("backfill", "docs/guides/backfill.md"))
 	}
 }
 

@@ -23,6 +23,9 @@ func postRender(t *testing.T, namespace, input string, flags ...string) outcome 
 
 	env := []string{"HELM_PLUGIN_NAME=offset-sidecar", "HELM_NAMESPACE=" + namespace}
 	code, stdout, stderr := call(t, env, append([]string{"manifest", "--full", "--rewire", "--image=ours:1"}, flags...)...)
+
+	// The help is of use under Helm too, unlike any other command line.
+	stderr = strings.ReplaceAll(stderr, "'offset-sidecar manifest --help'", "the help")
 	return outcome{t, code, stdout, stderr}.neverSays("overlay").neverSays("offset-sidecar manifest").neverSays("--full")
 }
 

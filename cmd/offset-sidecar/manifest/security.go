@@ -160,7 +160,8 @@ func (w *workload) missingLoginError(reason string, command commandLine) error {
 		step += ". The protocol is a guess: it is SASL_SSL with TLS, and SASL_PLAINTEXT without"
 	}
 	return fmt.Errorf("%s, so the sidecar needs --upstream-config FILE.\n%s:\n%s\nThen run:\n  %s\n"+
-		"Check that the file has the login and any private CA (see docs/guides/logins.md#on-kubernetes). "+
+		"Check that the file has the login and any private CA ("+
+		phrase.SeeHelp("manifest", "docs/guides/logins.md#on-kubernetes")+"). "+
 		"If --upstream needs neither, write only security.protocol=PLAINTEXT",
 		reason, step, &write, command.with("upstream-config", file))
 }
@@ -300,7 +301,7 @@ func (w *workload) noteSecurity() {
 	case w.Login.File == "":
 		if hint := w.findSecurityHint(); hint != "" {
 			w.warn("Kafka may need TLS or a login (%s). If so, pass --upstream-config FILE: "+
-				"see docs/guides/logins.md#on-kubernetes.", hint)
+				"%s.", hint, phrase.SeeHelp("manifest", "docs/guides/logins.md#on-kubernetes"))
 		}
 		return
 	case !w.Login.MayUseTLS() && w.showsTLS():

@@ -17,7 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-const backfillGuide = "docs/guides/backfill.md"
+var seeBackfillHelp = phrase.SeeHelp("backfill", "docs/guides/backfill.md")
 
 // datedNote returns the note of a new range file. Its time distinguishes the file from an earlier one of that name.
 func datedNote(origin string) string { return origin + "; file created " + phrase.TimeArg(time.Now()) }
@@ -46,7 +46,7 @@ func printSaveHint(c *subcommand.Invocation, changes []change) {
 	if c.Command.Name == "seek" && !c.Bool("execute") {
 		how = "Add --save FILE to keep their offsets"
 	}
-	phrase.Fprintf(c.Stdout, "This skips records. %s for a backfill: see %s.\n", how, backfillGuide)
+	phrase.Fprintf(c.Stdout, "This skips records. %s for a backfill: %s.\n", how, seeBackfillHelp)
 }
 
 // skipsNamedRecord reports whether a seek in so many partitions looks like one past a bad record: it has one partition,
@@ -79,9 +79,9 @@ func (s *savedSkips) warnOfBadRecord() (hasMore bool) {
 
 // printBackfillCommand prints the command that processes the range file at path.
 func (k *kafkaClient) printBackfillCommand(ctx context.Context, c *subcommand.Invocation, out io.Writer, path string) {
-	phrase.Fprintf(out, "To plan their backfill, with the COMMAND that starts the application (see %s):\n"+
+	phrase.Fprintf(out, "To plan their backfill, with the COMMAND that starts the application (%s):\n"+
 		"  offset-sidecar backfill %s %s --workers 4 -- COMMAND\n",
-		backfillGuide, phrase.ShellQuote(path), k.upstreamFlags(ctx, c))
+		seeBackfillHelp, phrase.ShellQuote(path), k.upstreamFlags(ctx, c))
 }
 
 // stillness returns why the group reads nothing in the partitions of a seek, if it does not.
@@ -124,9 +124,9 @@ func (s *savedSkips) printBackfillByKey(ctx context.Context, k *kafkaClient) {
 		phrase.Fprintf(out, "It has sidecars, so first pause it. That is refused for 30s after a seek without --live:\n  %s\n",
 			s.groupCommand(group.PauseAction))
 	}
-	phrase.Fprintf(out, "To plan the backfill, with the COMMAND that starts the application (see %s):\n  %s -- COMMAND\n"+
+	phrase.Fprintf(out, "To plan the backfill, with the COMMAND that starts the application (%s):\n  %s -- COMMAND\n"+
 		"If order does not matter, leave out --by-key. The group can then read new records meanwhile.\n",
-		backfillGuide, s.commandByKey(ctx, k))
+		seeBackfillHelp, s.commandByKey(ctx, k))
 }
 
 func (s *savedSkips) commandByKey(ctx context.Context, k *kafkaClient) string {
