@@ -56,8 +56,8 @@ func (b *bench) compare(sidecars int) error {
 			return err
 		}
 	}
-	for _, connections := range []int{1, 64} {
-		if err := b.compareCommits(fmt.Sprint(sidecars, " sidecars"), connections, candidates[0], candidates[1]); err != nil {
+	for _, load := range []commitLoad{singleLoad, busyLoad, wideLoad} {
+		if err := b.compareCommits(fmt.Sprint(sidecars, " sidecars"), load, candidates[0], candidates[1]); err != nil {
 			return err
 		}
 	}

@@ -22,8 +22,8 @@ func (b *bench) commit() error {
 		return err
 	}
 	direct := candidate{addrs: b.kafka.Addrs()}
-	for _, connections := range []int{64, 1} {
-		if err := b.compareCommits("1 sidecar", connections, direct, through(b.sidecar)); err != nil {
+	for _, load := range []commitLoad{busyLoad, singleLoad, wideLoad} {
+		if err := b.compareCommits("1 sidecar", load, direct, through(b.sidecar)); err != nil {
 			return err
 		}
 	}
@@ -57,8 +57,8 @@ func (b *bench) replicated() error {
 	if err := three.warmUp(sidecars); err != nil {
 		return err
 	}
-	for _, connections := range []int{64, 1} {
-		if err := three.compareCommits("3 sidecars", connections, candidate{addrs: kafka.Addrs()}, sidecars); err != nil {
+	for _, load := range []commitLoad{busyLoad, singleLoad} {
+		if err := three.compareCommits("3 sidecars", load, candidate{addrs: kafka.Addrs()}, sidecars); err != nil {
 			return err
 		}
 	}
@@ -70,16 +70,16 @@ func (b *bench) replicated() error {
 //
 // The sidecars take part, because the requests with which they mirror make the brokers compile again.
 func (b *bench) warmUp(sidecars candidate) error {
-	if err := b.createTopic("committed", 1); err != nil {
+	if err := b.createTopic("committed", int32(wideLoad.partitions)); err != nil {
 		return err
 	}
 	for range maxWarmUpRounds {
-		if _, err := runCommitters(sidecars.addrs, 64, b.duration/5); err != nil {
+		if _, err := runCommitters(sidecars.addrs, busyLoad, b.duration/5); err != nil {
 			return err
 		}
 
 		before := b.compileTime()
-		commits, err := runCommitters(b.kafka.Addrs(), 64, b.duration)
+		commits, err := runCommitters(b.kafka.Addrs(), busyLoad, b.duration)
 		if err != nil {
 			return err
 		}
@@ -143,11 +143,11 @@ type commitSamples struct {
 }
 
 // compareCommits lets two candidates take turns, and prints the medians of the rounds.
-func (b *bench) compareCommits(label string, connections int, left, right candidate) error {
+func (b *bench) compareCommits(label string, load commitLoad, left, right candidate) error {
 	var samples [2]commitSamples
 	for round := range commitRounds + 1 {
 		for i, c := range []candidate{left, right} {
-			if err := b.commitRound(c, connections, &samples[i]); err != nil {
+			if err := b.commitRound(c, load, &samples[i]); err != nil {
 				return err
 			}
 		}
@@ -156,7 +156,7 @@ func (b *bench) compareCommits(label string, connections int, left, right candid
 		}
 	}
 
-	medianRow(fmt.Sprintf("OffsetCommit, %s, %d connections", label, connections), "/s", samples[0].rates, samples[1].rates)
+	medianRow(fmt.Sprintf("OffsetCommit, %s, %v", label, load), "/s", samples[0].rates, samples[1].rates)
 	for _, q := range []float64{0.5, 0.99} {
 		durationRow(fmt.Sprintf("  p%g", 100*q), quantile(samples[0].latencies, q), quantile(samples[1].latencies, q))
 	}
@@ -166,7 +166,7 @@ func (b *bench) compareCommits(label string, connections int, left, right candid
 }
 
 // commitRound adds one round to a candidate's samples.
-func (b *bench) commitRound(c candidate, connections int, samples *commitSamples) error {
+func (b *bench) commitRound(c candidate, load commitLoad, samples *commitSamples) error {
 	var brokers []*lab.Process
 	for _, broker := range b.kafka.Brokers {
 		brokers = append(brokers, broker.Process)
@@ -175,7 +175,7 @@ func (b *bench) commitRound(c candidate, connections int, samples *commitSamples
 	usedBySidecars := watchCPU(c.sidecars)
 
 	length := b.duration * 2 / 5
-	latencies, err := runCommitters(c.addrs, connections, length)
+	latencies, err := runCommitters(c.addrs, load, length)
 	brokerCPU, brokerErr := usedByBrokers()
 	sidecarCPU, sidecarErr := usedBySidecars()
 	if err := errors.Join(err, brokerErr, sidecarErr); err != nil {

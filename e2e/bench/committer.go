@@ -15,20 +15,34 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// runCommitters commits for d and returns the latency of each commit. Each connection commits one offset of its own
+// commitLoad is how many connections commit, and how many partitions each commit has.
+type commitLoad struct{ connections, partitions int }
+
+var (
+	singleLoad = commitLoad{connections: 1, partitions: 1}
+	busyLoad   = commitLoad{connections: 64, partitions: 1}
+	wideLoad   = commitLoad{connections: 64, partitions: 10}
+)
+
+func (l commitLoad) String() string {
+	return fmt.Sprintf("%d × %d partitions", l.connections, l.partitions)
+}
+
+// runCommitters commits for d and returns the latency of each commit. Each connection commits the offsets of its own
 // group in a closed loop. The connections are spread over addrs, which are separated by commas.
-func runCommitters(addrs string, connections int, d time.Duration) ([]time.Duration, error) {
+func runCommitters(addrs string, load commitLoad, d time.Duration) ([]time.Duration, error) {
 	bootstrap := strings.Split(addrs, ",")
 	var mu sync.Mutex
 	var all []time.Duration
 	var lastErr error
 	var wg sync.WaitGroup
 	end := time.Now().Add(d)
-	for i := range connections {
+	for i := range load.connections {
 		wg.Go(func() {
 			addr := bootstrap[i%len(bootstrap)]
 			// Each address has its own groups, because Kafka rejects commits to a group that a sidecar has claimed.
-			latencies, err := committer(addr, fmt.Sprintf("%s-%d-of-%d", strings.ReplaceAll(addr, ":", "-"), i, connections), end)
+			group := fmt.Sprintf("%s-%d-of-%d", strings.ReplaceAll(addr, ":", "-"), i, load.connections)
+			latencies, err := committer(addr, group, load.partitions, end)
 			mu.Lock()
 			defer mu.Unlock()
 			all = append(all, latencies...)
@@ -41,7 +55,7 @@ func runCommitters(addrs string, connections int, d time.Duration) ([]time.Durat
 	return all, lastErr
 }
 
-func committer(bootstrap, group string, end time.Time) ([]time.Duration, error) {
+func committer(bootstrap, group string, partitions int, end time.Time) ([]time.Duration, error) {
 	addr, err := findCoordinator(bootstrap, group)
 	if err != nil {
 		return nil, err
@@ -60,19 +74,25 @@ func committer(bootstrap, group string, end time.Time) ([]time.Duration, error) 
 	req.Generation = -1
 	t := kmsg.NewOffsetCommitRequestTopic()
 	t.Topic = "committed"
-	t.Partitions = append(t.Partitions, kmsg.NewOffsetCommitRequestTopicPartition())
+	for partition := range int32(partitions) {
+		p := kmsg.NewOffsetCommitRequestTopicPartition()
+		p.Partition = partition
+		t.Partitions = append(t.Partitions, p)
+	}
 	req.Topics = append(req.Topics, t)
 	var latencies []time.Duration
 	var frame, response []byte
 	// The offsets start at the time, so that a later round does not rewind the group.
 	for n := time.Now().UnixMicro(); time.Now().Before(end); n++ {
-		req.Topics[0].Partitions[0].Offset = n
+		for i := range t.Partitions {
+			t.Partitions[i].Offset = n
+		}
 		start := time.Now()
 		if frame, response, err = exchange(c, req, frame, response); err != nil {
 			return latencies, err
 		}
 		latencies = append(latencies, time.Since(start))
-		// In this version, the response ends with the error code of the only partition.
+		// In this version, the response ends with the error code of the last partition.
 		if code := binary.BigEndian.Uint16(response[len(response)-2:]); code != 0 {
 			return latencies, fmt.Errorf("OffsetCommit returned error code %d", code)
 		}

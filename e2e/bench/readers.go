@@ -15,7 +15,7 @@ import (
 
 // readers measures the latency, cost and throughput of reading __consumer_offsets.
 func (b *bench) readers() error {
-	if err := errors.Join(b.createTopic("committed", 1), b.createTopic("wide", manyOffsets)); err != nil {
+	if err := errors.Join(b.createTopic("committed", int32(wideLoad.partitions)), b.createTopic("wide", manyOffsets)); err != nil {
 		return err
 	}
 	if err := firstCommit(b.sidecar, "before-readers"); err != nil {
@@ -129,7 +129,7 @@ func (b *bench) readersCost(addr string) error {
 			}
 			stops = append(stops, stop)
 		}
-		took, err := runCommitters(addr, 64, b.duration*2/5)
+		took, err := runCommitters(addr, busyLoad, b.duration*2/5)
 		time.Sleep(200 * time.Millisecond) // for the last records
 		for _, stop := range stops {
 			stop()
