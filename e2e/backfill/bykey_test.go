@@ -261,6 +261,21 @@ func TestGuideKeepsEachKeyInOrderWithoutSidecars(t *testing.T) {
 	s.checkOrder(guide)
 }
 
+// The second seek adds the records that have arrived meanwhile to the file.
+func TestGuidesStepsCanBeRepeatedAfterAFailure(t *testing.T) {
+	t.Parallel()
+	p := startProduction(t, 6000)
+	failed := p.follow("Keeping each key in order", "./app", "false")
+	p.expect(failed, 1, "Either repeat this command")
+
+	p.produce(0, keyed(batchSize))
+	p.ranges[0].Stop += batchSize
+	repeated := p.follow("Keeping each key in order")
+	p.expect(repeated, 0, "Resumed")
+	p.awaitNewRecords()
+	p.checkOrder(p.consumer, repeated)
+}
+
 func TestGroupThatIsResumedHalfwayStopsTheWorkersAndThePrintedStepsRepairIt(t *testing.T) {
 	t.Parallel()
 	p := startProduction(t, 6000)
