@@ -65,13 +65,12 @@ func (p *plan) printKeySplit(w io.Writer, workers int) {
 	fmt.Fprintf(w, "Traffic: the brokers send the backlog %s, which is at least %s MB.\n",
 		times(len(p.parts)), phrase.Thousands(s.megabytesOf(p.remaining.Count()*int64(len(p.parts)))))
 
-	isSkewed := 1/busiest < float64(workers)/2
+	canUseHalfTheWorkers := gain > float64(workers)/2
 	switch {
-	case gainOverGroup >= minGain:
-	case isSkewed || (gain < minGain && workers > 1):
-		fmt.Fprintln(w, "That gains little, because the keys are missing, too few or too uneven. "+
+	case !canUseHalfTheWorkers:
+		fmt.Fprintln(w, "Most workers will be idle, because the keys are missing, too few or too uneven. "+
 			"If order can be given up, leave out --by-key: the split by offset spreads any records.")
-	default:
+	case gainOverGroup < minGain:
 		fmt.Fprintln(w, "That gains little. Raise --workers above the number of partitions.")
 	}
 }
