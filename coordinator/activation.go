@@ -408,7 +408,8 @@ func (c *Coordinator) deactivate(why string) {
 	c.mirror.Publish(ownership.Status{})
 	c.logger.Info("coordinator is inactive", "term", a.term, "why", why, "unanswered", len(c.calls))
 	if err := c.leadership.CheckDir(); err != nil {
-		c.logMissingDir(err) // an append was in flight, and failed before any check of the disk
+		// A failed append can deactivate the coordinator before the disk check notices the missing directory.
+		c.logMissingDir(err)
 	}
 	c.requeueAll(a) // before undo, which is slow with many groups: another sidecar may already be active
 	c.undo(a)

@@ -140,7 +140,7 @@ func (k *kafkaClient) searchWindow(ctx context.Context, log *windowLog, w window
 		next = page.Next
 	}
 
-	// A few old records in every page, such as retried ones, are no reason to doubt the result.
+	// The last page is past the window. A few old records in it, such as retried ones, do not make the result incomplete.
 	if isMostlyLater {
 		return found, nil
 	}
