@@ -83,24 +83,32 @@ func (a *app) expectFailedAttempts(job, want string) {
 	}
 }
 
-func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
-	a := newApp(t)
+// groups executes a subcommand of 'groups' for the application's group, in a pod's sidecar.
+func (a *app) groups(in pod, args ...string) string {
+	a.t.Helper()
+	out, err := a.sidecarCommand(in, slices.Concat([]string{"groups"}, args, []string{"--execute", a.namespace})...)
+	check(a.t, err)
+	return out
+}
+
+// pauseAndSkipBacklog installs one pod, and leaves its group paused after a backlog. It returns that as a range file.
+func (a *app) pauseAndSkipBacklog() (production pod, ranges string) {
 	a.createSecret()
 	a.step("install", 1, func() { a.rollOut(a.manifest(current, a.deploymentOf(a.name, "app: "+a.name, 1))) })
-	production := a.pods()[0]
-	groups := func(args ...string) string {
-		out, err := a.sidecarCommand(production, slices.Concat([]string{"groups"}, args, []string{a.namespace})...)
-		check(t, err)
-		return out
-	}
+	production = a.pods()[0]
 
-	groups("pause", "--execute")
-	wait.For(t, "the group lags", func() bool { return a.records.produced()-len(a.records.since(0)) > 1000 })
-	out := groups("seek", "--all-topics", "--to=latest", "--live", "--save=/dev/shm/gap.json", "--execute")
-	groups("resume", "--execute")
+	a.groups(production, "pause")
+	wait.For(a.t, "the group lags", func() bool { return a.records.produced()-len(a.records.since(0)) > 1000 })
+	out := a.groups(production, "seek", "--all-topics", "--to=latest", "--live", "--save=/dev/shm/gap.json")
+	return production, regexp.MustCompile(`(?ms)^\{$.*^\}$`).FindString(out)
+}
+
+func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
+	a := newApp(t)
+	production, ranges := a.pauseAndSkipBacklog()
+	a.groups(production, "resume")
 	wait.For(t, "new records come first", func() bool { return len(a.records.skipped()) > 900 })
 
-	ranges := regexp.MustCompile(`(?ms)^\{$.*^\}$`).FindString(out)
 	job := a.startBackfill(a.kubectl("get", "deployment", a.name, "-o", "yaml"), ranges, "--parts=2", "--rate=50")
 	victim := a.busyWorker(job, "0")
 	if endpoints := a.kubectl("get", "endpointslices", "-o", "yaml"); strings.Contains(endpoints, "-backfill-") {
@@ -123,19 +131,7 @@ func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
 
 func TestBackfillByKeyKeepsOrderWhileTheGroupIsPaused(t *testing.T) {
 	a := newApp(t)
-	a.createSecret()
-	a.step("install", 1, func() { a.rollOut(a.manifest(current, a.deploymentOf(a.name, "app: "+a.name, 1))) })
-	production := a.pods()[0]
-	groups := func(args ...string) string {
-		out, err := a.sidecarCommand(production, slices.Concat([]string{"groups"}, args, []string{a.namespace})...)
-		check(t, err)
-		return out
-	}
-
-	groups("pause", "--execute")
-	wait.For(t, "the group lags", func() bool { return a.records.produced()-len(a.records.since(0)) > 1000 })
-	out := groups("seek", "--all-topics", "--to=latest", "--live", "--save=/dev/shm/gap.json", "--execute")
-	ranges := regexp.MustCompile(`(?ms)^\{$.*^\}$`).FindString(out)
+	production, ranges := a.pauseAndSkipBacklog()
 	workload := a.kubectl("get", "deployment", a.name, "-o", "yaml")
 
 	if a.backfillSucceeds(a.startBackfill(workload, ranges, "--by-key", "--parts=1", "--image", released.image)) {
@@ -149,7 +145,7 @@ func TestBackfillByKeyKeepsOrderWhileTheGroupIsPaused(t *testing.T) {
 	a.expectFailedAttempts(job, "1")
 
 	before := len(a.records.since(0))
-	groups("resume", "--execute")
+	a.groups(production, "resume")
 	wait.For(t, "production reads on", func() bool { return len(a.records.since(before)) > 100 })
 	wait.For(t, "no record is skipped", func() bool { return len(a.records.skipped()) == 0 })
 	a.checkKeyOrder()
