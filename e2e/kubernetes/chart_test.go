@@ -236,12 +236,12 @@ func TestHelmUninstallNeedsNoHandover(t *testing.T) {
 	a.orderly("add the label", 3, a.addLabel)
 	a.scale(0, 3) // so that the sidecars own the group
 	a.helm("uninstall", a.name, "--wait")
-	a.rollBack("restart without the chart", func() {
-		wait.For(t, "new pods get no sidecar", func() bool {
-			a.restart()
-			return !slices.ContainsFunc(a.pods(), func(p pod) bool { return p.brokers() != upstream })
-		})
+	wait.For(t, "the API server has unloaded the policy", func() bool {
+		spec, err := a.admit("offset-sidecar/cluster: "+a.name, "{containers: ["+a.container()+"]}")
+		check(t, err)
+		return len(spec.InitContainers) == 0
 	})
+	a.rollBack("restart without the chart", a.restart)
 }
 
 func TestChartRendersForOtherPlatforms(t *testing.T) {
