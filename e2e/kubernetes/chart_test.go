@@ -175,9 +175,16 @@ func TestHelmWithDefaultDenyAndQuota(t *testing.T) {
 func TestHelmWithAnchors(t *testing.T) {
 	a := newApp(t)
 	a.installDirect()
+	original := a.installed()
 	a.installChart("--set", "anchors.enabled=true", "--wait")
 	a.orderly("add the label", 3, a.addLabel)
 	a.scale(0, 3)
+
+	removal := slices.Concat(a.pageBlocks("migrating.md", "With the chart"), a.pageBlocks("migrating.md", "Deleting the Secrets"))
+	a.shell(t.TempDir())(strings.ReplaceAll(strings.Join(removal, ""), "orders", a.name))
+	if left := a.installed(); left != original {
+		t.Errorf("the removal has left:\n%s\nwant:\n%s", left, original)
+	}
 }
 
 func TestHelmPostRenderer(t *testing.T) {
@@ -229,12 +236,12 @@ func TestHelmUninstallNeedsNoHandover(t *testing.T) {
 	a.orderly("add the label", 3, a.addLabel)
 	a.scale(0, 3) // so that the sidecars own the group
 	a.helm("uninstall", a.name, "--wait")
-	a.rollBack("restart without the chart", func() {
-		wait.For(t, "new pods get no sidecar", func() bool {
-			a.restart()
-			return !slices.ContainsFunc(a.pods(), func(p pod) bool { return p.brokers() != upstream })
-		})
+	wait.For(t, "the API server has unloaded the policy", func() bool {
+		spec, err := a.admit("offset-sidecar/cluster: "+a.name, "{containers: ["+a.container()+"]}")
+		check(t, err)
+		return len(spec.InitContainers) == 0
 	})
+	a.rollBack("restart without the chart", a.restart)
 }
 
 func TestChartRendersForOtherPlatforms(t *testing.T) {
