@@ -254,6 +254,25 @@ func TestCompactionKeepsNewestRecordsAndOffsets(t *testing.T) {
 }
 
 // A new replica, or one that has restarted, applies hours of entries within one flush interval.
+// A record whose key is not repeated is written twice, and a tombstone may need a block of its own.
+func TestFlushOfDistinctKeysFitsItsTransactions(t *testing.T) {
+	for _, size := range []int{0, 30, 1000, maxInlineValueBytes} {
+		r := openTest(t, "")
+		count := 2 * flushTxnBytes / (size + 100)
+		for i := range count {
+			if key := fmt.Sprint(i); size == 0 {
+				r.apply(tombstone(0, key))
+			} else {
+				r.apply(rec(0, key, string(make([]byte, size))))
+			}
+		}
+		r.flushAll()
+		if next := r.State().Next[0]; next != int64(count) {
+			t.Errorf("%d of %d records of %d bytes are flushed", next, count, size)
+		}
+	}
+}
+
 func TestFlushKeepsEveryRecordOfAFastReplay(t *testing.T) {
 	const commits = 100
 	r := openTest(t, t.TempDir())

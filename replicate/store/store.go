@@ -22,8 +22,11 @@ const (
 
 	flushBytes    = 8 << 20 // tail size that triggers a flush
 	flushInterval = 5 * time.Second
-	maxTailBytes  = 16 << 20  // tail size above which Append blocks
-	flushTxnBytes = 256 << 10 // small, so that an append waits behind a flush for 1 ms, not 10
+	maxTailBytes  = 16 << 20 // tail size above which Append blocks
+
+	// flushTxnBytes limits the records in one transaction of a flush. Each transaction writes the newest record of its keys
+	// a second time, so larger ones write less in all. Twice this must fit into badger's limit, 15% of a memtable.
+	flushTxnBytes = badgerdb.MemTableBytes / 16
 
 	maintenanceInterval = time.Second
 	// ballastTicks is the number of maintenance ticks between attempts to recreate a deleted ballast file.
