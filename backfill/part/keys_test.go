@@ -63,7 +63,9 @@ func TestPartsByKeyGetEveryRecordOnceAndInOrder(t *testing.T) {
 	const parts, end = 3, 120
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		keyOf := func(offset int64) kmsg.Record { return kmsg.Record{Key: fmt.Append(nil, (offset*offset+int64(seed))%7)} }
+		keyOf := func(offset int64) kmsg.Record {
+			return kmsg.Record{Key: fmt.Append(nil, (offset*offset+int64(seed))%7)}
+		}
 
 		var log [][]byte
 		var existing []int64
