@@ -1,6 +1,7 @@
 package part
 
 import (
+	"bytes"
 	"math"
 	"math/bits"
 	"time"
@@ -57,7 +58,7 @@ func (m *Machine) deliverKeys(now time.Time, fetch *Fetch, c *cursor, offset int
 		s.stop = math.MaxInt64
 	}
 
-	selected := []byte{}
+	var selected [][]byte
 	var scannedBytes int64
 	for b := range batch.Split(p) {
 		if s.next >= s.stop || fetch.room <= 0 {
@@ -68,13 +69,13 @@ func (m *Machine) deliverKeys(now time.Time, fetch *Fetch, c *cursor, offset int
 			m.Fail(Unsplittable(c.Range, b, err))
 			return
 		}
-		selected = append(selected, kept.Bytes()...)
+		selected = append(selected, kept.Bytes())
 		scannedBytes += int64(len(b.Bytes()))
 	}
 
 	// Java would take the batches of an aborted producer for aborted until it sees a marker, and those are dropped too.
 	p.AbortedTransactions = nil
-	p.RecordBatches = selected
+	p.RecordBatches = bytes.Join(selected, nil)
 
 	if scannedBytes > 0 {
 		m.limiter.recordBytes = scannedBytes/max(1, s.records) + 1

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -65,7 +66,8 @@ func (d *Decoder) Select(b Batch, keep func(Record) bool) (Batch, error) {
 	}
 
 	rest := kbin.Reader{Src: records}
-	encoded := make([]byte, recordsAt)
+	// The first piece is the space for the header. Joining the pieces at the end copies each record only once.
+	pieces := [][]byte{make([]byte, recordsAt)}
 	previous := b.First - 1
 	header.NumRecords = 0
 	for range b.count {
@@ -77,7 +79,7 @@ func (d *Decoder) Select(b Batch, keep func(Record) bool) (Batch, error) {
 		previous = record.Offset
 
 		if keep(record) {
-			encoded = append(encoded, from[:record.Size]...)
+			pieces = append(pieces, from[:record.Size])
 			header.NumRecords++
 			header.LastOffsetDelta = int32(record.Offset - b.First)
 		}
@@ -92,7 +94,7 @@ func (d *Decoder) Select(b Batch, keep func(Record) bool) (Batch, error) {
 	case isUnchanged:
 		return b, nil
 	}
-	selected := seal(header, encoded)
+	selected := seal(header, slices.Concat(pieces...))
 	selected.IsAborted = b.IsAborted
 	return selected, nil
 }
