@@ -84,7 +84,7 @@ func (a *app) lossless(name string, n int, action func()) []logLine {
 	a.t.Helper()
 	repeats, warnings := a.step(name, n, action)
 	if len(repeats) > 0 {
-		a.t.Errorf("%s: %d records were repeated, starting with %d", name, len(repeats), repeats[0])
+		a.t.Errorf("%s: %d records were repeated: %v", name, len(repeats), repeats[:min(len(repeats), 100)])
 	}
 	return warnings
 }
