@@ -25,6 +25,10 @@ const (
 	guardInterval = time.Second
 )
 
+var overdue = part.Failuref(part.NotJoined, "the application did not start in time, so the pod has itself evicted. It may "+
+	"crash at once, or lack its image or a Secret: see its container in 'kubectl describe pod'. If its image takes over "+
+	"5 minutes to pull, raise --join-timeout")
+
 // guard implements 'worker guard'.
 func guard(c *subcommand.Invocation) error {
 	dir, err := stateDir(c)
@@ -40,9 +44,9 @@ func guard(c *subcommand.Invocation) error {
 	began := time.Now()
 	for !exists(dir, failedFile) {
 		if !exists(dir, startedFile) && time.Since(began) >= c.Duration("timeout") {
-			return evict(ctx, c, part.Failuref(part.NotJoined, "the application did not start within %v, so the pod had "+
-				"itself evicted. It may crash at once, or lack its image or a Secret: see its container in "+
-				"'kubectl describe pod'. If its image takes longer to pull, raise --join-timeout", c.Duration("timeout")))
+			// The kubelet may still start 'worker wait', whose exit code then decides. The eviction matters more than that.
+			_ = os.WriteFile(filepath.Join(dir, overdueFile), nil, 0o644)
+			return evict(ctx, c, overdue)
 		}
 		if !sleep(ctx, guardInterval) {
 			return nil

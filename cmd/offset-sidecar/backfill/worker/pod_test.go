@@ -176,10 +176,14 @@ func expectEviction(t *testing.T, isEvicted func() bool, after time.Duration) {
 
 func TestGuardEndsAPodWhoseApplicationNeverStarts(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		guard, isEvicted := newPod(t).startGuard()
+		p := newPod(t)
+		guard, isEvicted := p.startGuard()
 		expectEviction(t, isEvicted, 5*time.Minute)
+
+		// The kubelet can see the application running just before the eviction.
+		p.start("wait").expect(exitPermanent, "did not start in time")
 		guard.stop()
-		guard.expect(exitPermanent, "did not start within 5m0s", "--join-timeout")
+		guard.expect(exitPermanent, "did not start in time", "--join-timeout")
 	})
 }
 

@@ -17,6 +17,7 @@ const (
 	statusFile  = "status.json"
 	startedFile = "started" // 'worker wait' creates it; a pod starts that command after the application
 	failedFile  = "failed"  // 'worker wait' creates it when it exits with an error
+	overdueFile = "overdue" // 'worker guard' creates it when it gives up on the application's start
 	dataDir     = "worker-data"
 )
 

@@ -49,6 +49,9 @@ func awaitResult(ctx context.Context, c *subcommand.Invocation, dir string) erro
 	hasWarned := false
 	began := time.Now()
 	for {
+		if exists(dir, overdueFile) {
+			return exitError(overdue)
+		}
 		status, err := ReadStatus(dir)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("--state-dir: %w", err)
