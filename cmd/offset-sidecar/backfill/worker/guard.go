@@ -20,7 +20,7 @@ import (
 const (
 	// overflowBytes exceeds the sizeLimit that 'manifest' gives --evict-dir.
 	overflowBytes = 2 << 20
-	// endTimeout is how long a failed pod gets to end by itself, which keeps its logs.
+	// endTimeout is how long a failed pod may take to stop without an eviction, which removes its logs.
 	endTimeout    = 2 * time.Minute
 	guardInterval = time.Second
 )
