@@ -47,8 +47,9 @@ func (a *attempt) completeStatus(status *Status) {
 	}
 	status.Warnings = slices.Concat(a.pod.warnings, status.Warnings)
 
-	// The worker does not see how the application ends, so a failed part settles nothing.
-	if status.Failure != nil {
+	// The worker does not see how the application ends, so a failed part settles nothing. A range file cannot name
+	// the keys of a part.
+	if status.Failure != nil && !a.IsByKey() {
 		status.Unfinished = rangefile.File{Group: a.Group, Ranges: a.Ranges}.Encode()
 	}
 }
