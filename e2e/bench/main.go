@@ -10,7 +10,7 @@
 // minutes and run only with -only: rest, sizing, memory, mirrored, readers, consumers, seek, failover, tls and tuning.
 // Of these, memory needs root, for control groups. With -against, tls includes the other binary.
 //
-// With -only, backlog measures Kafka alone on the load that backfill measures with workers.
+// With -only, backlog measures Kafka alone on the load that backfill and backfill-by-key measure with workers.
 // The benchmark datapath needs both root and -against.
 package main
 
