@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -61,7 +63,7 @@ func TestIndexOfKeyNeverChanges(t *testing.T) {
 // Random logs, files and limits: the parts together get each record of the file once, and each gets its keys in order.
 func TestPartsByKeyGetEveryRecordOnceAndInOrder(t *testing.T) {
 	const parts, end = 3, 120
-	for seed := range uint64(300) {
+	for seed := range testseed.Each(t, 0, tier.Size(20, 200, 2000)) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		keyOf := func(offset int64) kmsg.Record {
 			return kmsg.Record{Key: fmt.Append(nil, (offset*offset+int64(seed))%7)}
