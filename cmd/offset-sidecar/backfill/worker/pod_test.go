@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -50,20 +51,33 @@ func (p *pod) start(args ...string) *container {
 	open := func(config *settings.Config, _ io.Writer) (Sidecar, error) {
 		return daemon.Open(config, slog.New(slog.DiscardHandler))
 	}
+
+	// The CLI library writes to global flag definitions until it has parsed the arguments. A subcommand then checks TZ.
+	parsed := make(chan struct{})
+	noteParsed := sync.OnceFunc(func() { close(parsed) })
+	lookup := func(name string) (string, bool) {
+		if name == "TZ" {
+			noteParsed()
+		}
+		return "", false
+	}
+
 	program := &subcommand.Program{
 		Subcommands: func(p *subcommand.Program) []*cli.Command { return []*cli.Command{Command(p, open)} },
 		Stdout:      &c.output,
 		Stderr:      &c.output,
-		Lookup:      func(string) (string, bool) { return "", false },
+		Lookup:      lookup,
 		Environ:     func() []string { return nil },
 		Signals:     c.signals,
 		Net:         p.host.Net(),
 	}
 	go func() {
 		defer close(c.exited)
+		defer noteParsed()
 		c.code = program.Run(slices.Concat([]string{"offset-sidecar", "worker"}, args, []string{"--state-dir", p.dir}))
 	}()
 	p.t.Cleanup(c.stop)
+	<-parsed
 	return c
 }
 
