@@ -166,6 +166,9 @@ func (h *harness) fetch(offset int64, maxBytes int32) (offsets []int64, next int
 	}
 	h.delay = h.Deliver(h.now, pending, resp)
 	h.answered = resp.Topics[0].Partitions[0]
+	if h.answered.ErrorCode == 0 && h.answered.RecordBatches == nil && h.task.IsByKey() {
+		h.Fatal("the records are null, which crashes kafka-python")
+	}
 
 	opts := kgo.ProcessFetchPartitionOpts{Offset: offset, IsolationLevel: kgo.ReadCommitted()}
 	decoded, next := kgo.ProcessFetchPartition(opts, &h.answered, kgo.DefaultDecompressor(), nil)

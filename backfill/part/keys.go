@@ -75,7 +75,12 @@ func (m *Machine) deliverKeys(now time.Time, fetch *Fetch, c *cursor, offset int
 
 	// Java would take the batches of an aborted producer for aborted until it sees a marker, and those are dropped too.
 	p.AbortedTransactions = nil
-	p.RecordBatches = bytes.Join(selected, nil)
+
+	// kafka-python crashes on null records, which Join would return for a single batch that is dropped.
+	p.RecordBatches = []byte{}
+	if s.records > 0 {
+		p.RecordBatches = bytes.Join(selected, nil)
+	}
 
 	if scannedBytes > 0 {
 		m.limiter.recordBytes = scannedBytes/max(1, s.records) + 1
