@@ -99,6 +99,23 @@ func TestBackfillReplacesTheSidecarButKeepsItsLogin(t *testing.T) {
 	backfill(t, direct, kafkaFlag).refuses("needs --upstream-config")
 }
 
+func TestBackfillReplacesASidecarThatIsAnOrdinaryContainer(t *testing.T) {
+	input := deployment("web", env("KAFKA_BROKERS=127.0.0.1:19092")+
+		`}, {name: offset-sidecar, image: "ours:1", args: [run, "--upstream=kafka:9092", --join=peers]`)
+
+	backfill(t, input).succeeds().jobHas("$(POD_NAME) -c web", "- run", kafkaFlag).jobLacks("--join=peers")
+}
+
+// Production's sidecars would take their login from any Secret that they share with the Job.
+func TestBackfillHasItsOwnSecretForALogin(t *testing.T) {
+	input := deployment("web", directEnv)
+
+	backfill(t, input, kafkaFlag, loginFlag(t, "security.protocol=SSL")).
+		succeeds("create secret generic web-backfill-login").
+		neverSays("web-sidecars-login").
+		jobHas("name: web-kafka", "name: web-sidecars-login", "name: web-backfill-login")
+}
+
 func TestBackfillFollowsTheVariableForTheBrokers(t *testing.T) {
 	backfill(t, deployment("web", "envFrom: [{secretRef: {name: s}}]"), "--upstream-from=SEEDS").succeeds().
 		jobHas("- run", "--upstream=$(SEEDS)", "key: SEEDS", "name: web", "name: SEEDS", "127.0.0.1:19092")

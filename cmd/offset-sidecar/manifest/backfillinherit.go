@@ -37,9 +37,12 @@ func (w *workload) sidecarSetting(name string) string {
 func (w *workload) inheritAddresses(config *settings.Config) {
 	// A sidecar that was written by hand may be an ordinary container.
 	if sidecar := named(items(w.spec(), "containers"), sidecarContainerName); sidecar != nil {
-		early := w.earlyContainers()
-		list := listAt(w.spec(), "initContainers")
-		list.Content = slices.Insert(list.Content, len(early), sidecar)
+		position := len(w.earlyContainers())
+		initContainers := listAt(w.spec(), "initContainers")
+		initContainers.Content = slices.Insert(initContainers.Content, position, sidecar)
+
+		containers := listAt(w.spec(), "containers")
+		containers.Content = filter(containers.Content, func(c *yaml.Node) bool { return c != sidecar })
 	}
 	visible := func(name string) (addresses []string) {
 		value := expandVariables(w.sidecarSetting(name), w.variables(w.earlierSidecar()))
@@ -60,6 +63,14 @@ func (w *workload) inheritAddresses(config *settings.Config) {
 // inheritsLogin reports whether the worker logs in as the input's sidecar does.
 func (j *backfillJob) inheritsLogin() bool {
 	return j.Login.File == "" && cmp.Or(j.sidecarSetting("upstream-config"), j.sidecarSetting("config")) != ""
+}
+
+// LoginSecret returns the name of the Secret for the Job's own login. Production's sidecars do not mount it.
+func (j *backfillJob) LoginSecret() string { return j.Shared + "-backfill-login" }
+
+// LoginSecrets is like the workload's method, but ends with the Job's own Secret.
+func (j *backfillJob) LoginSecrets() []string {
+	return append(j.workload.LoginSecrets(), j.LoginSecret())
 }
 
 // inheritEnvironment gives the worker the variables and mounts of the input's sidecar, except those for its cluster.

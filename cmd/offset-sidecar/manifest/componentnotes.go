@@ -21,13 +21,14 @@ func (w *workload) noteOverlays() {
 			"Correct each overlay's patch that names them by position.", position, text(moved[0], "name"))
 	}
 
+	const keepsOne = "With any merge patch, Kustomize may keep only one, which changes the positions after it."
 	for _, container := range w.containers() {
-		for _, list := range []struct{ field, key string }{{"env", "name"}, {"ports", "containerPort"}} {
-			if value := firstRepeat(items(container, list.field), list.key); value != "" {
-				w.note("The container %s has %s twice in %s. With any merge patch, Kustomize may keep only one, "+
-					"which changes the positions after it. Remove the repeat, or give each port a protocol.",
-					text(container, "name"), value, list.field)
-			}
+		name := text(container, "name")
+		if repeat := firstRepeat(items(container, "env"), "name"); repeat != "" {
+			w.note("The container %s has %s twice in env. %s Remove the repeat.", name, repeat, keepsOne)
+		}
+		if repeat := firstRepeat(items(container, "ports"), "containerPort"); repeat != "" {
+			w.note("The container %s has %s twice in ports. %s Check that both name their protocol.", name, repeat, keepsOne)
 		}
 	}
 

@@ -217,6 +217,10 @@ func (w *workload) isEmptyAtStart(volume string) bool {
 // LoginSecret returns the name of the Secret that the user creates for the login.
 func (w *workload) LoginSecret() string { return w.Shared + "-sidecars-login" }
 
+// LoginSecrets returns the Secrets that may have the login. A file in a later one wins. Versions up to 0.7.0 asked for
+// NAME-kafka, as many applications name their own Secret, so that name counts only where there is no other.
+func (w *workload) LoginSecrets() []string { return []string{w.Shared + "-kafka", w.LoginSecret()} }
+
 // MountPath returns where to mount one of the sidecar's own volumes: at /NAME, unless a borrowed mount is there.
 func (w *workload) MountPath(name string) string {
 	for _, mount := range w.Login.mounts {

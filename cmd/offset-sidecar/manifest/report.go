@@ -52,9 +52,12 @@ func printNotes(c *subcommand.Invocation, file *manifestFile, workloads []*workl
 			"Fix its cause, or remove that flag to accept it"))
 	}
 
-	namesFlag := func(w *workload) bool { return strings.Contains(w.notes, " --") || w.Image == defaultImage }
+	namesFlag := func(w *workload) bool { return strings.Contains(w.notes, " --") || w.HasDefaultImage() }
 	if isPostRenderer(c) && slices.ContainsFunc(workloads, namesFlag) {
 		fmt.Fprint(c.Stderr, helmFlagsHint)
 	}
 	return nil
 }
+
+// HasDefaultImage reports whether the sidecar's image is the one that is not published.
+func (w *workload) HasDefaultImage() bool { return w.Image == defaultImage }
