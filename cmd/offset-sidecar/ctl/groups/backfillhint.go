@@ -102,17 +102,23 @@ func (s *liveSeek) stillness() preflight.Stillness {
 // needsPause reports whether a backfill by key would need a pause first. Without one, Kafka cannot show that a group with
 // sidecars stands still.
 func (s *savedSkips) needsPause(ctx context.Context, k *kafkaClient) bool {
-	if s.stillness != preflight.Stopped {
-		return s.stillness != preflight.Paused
+	switch s.stillness {
+	case preflight.Paused:
+		return false
+	case preflight.Stopped:
+		connected, err := k.identify(ctx, commandGroup(s.invocation))
+		return err == nil && connected.kind != plainBroker
+	default: // the group is running
+		return true
 	}
-	connected, err := k.identify(ctx, commandGroup(s.invocation))
-	return err == nil && connected.kind != plainBroker
 }
 
-// groupCommand returns a pause or resume of the whole group.
+// groupCommand returns a pause or resume of the partitions that the seek selects.
 func (s *savedSkips) groupCommand(action group.Action) string {
 	c := s.invocation
-	return fmt.Sprintf("offset-sidecar groups %s %s%s --execute", action, phrase.ShellQuote(c.Args[0]), remote.RepeatAddress(c))
+	selected, _ := parseSelection(c)
+	return fmt.Sprintf("offset-sidecar groups %s %s%s%s --execute",
+		action, phrase.ShellQuote(c.Args[0]), topicArgs(selected...), remote.RepeatAddress(c))
 }
 
 // printBackfillByKey prints the command that processes the saved file in order.
@@ -125,7 +131,7 @@ func (s *savedSkips) printBackfillByKey(ctx context.Context, k *kafkaClient) {
 			s.groupCommand(group.PauseAction))
 	}
 	phrase.Fprintf(out, "To plan the backfill, with the COMMAND that starts the application (%s):\n  %s -- COMMAND\n"+
-		"If order does not matter, leave out --by-key. The group can then read new records meanwhile.\n",
+		"If order does not matter, leave out --by-key, and let the group run again at once.\n",
 		seeBackfillHelp, s.commandByKey(ctx, k))
 }
 
@@ -148,7 +154,7 @@ func (s *savedSkips) printStepsByKey(ctx context.Context, k *kafkaClient) {
 	} else {
 		fmt.Fprintln(c.Stdout, "To keep each key in order, leave the consumers stopped until these steps have succeeded:")
 	}
-	fmt.Fprintf(c.Stdout, "  %s\n\n", phrase.EscapeLines(strings.Join(steps, " &&\n  ")))
+	fmt.Fprintf(c.Stdout, "  %s\n", phrase.EscapeLines(strings.Join(steps, " &&\n  ")))
 }
 
 // upstreamFlags returns the flags with which a worker reaches the brokers, or a placeholder if they are unknown.

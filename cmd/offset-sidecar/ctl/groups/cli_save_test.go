@@ -127,15 +127,20 @@ func TestSeekRefusesToSaveWhatIsListedAsFinished(t *testing.T) {
 	})
 }
 
+// makeCompacted turns compaction on in topic t.
+func makeCompacted(t *testing.T, broker string) {
+	compact := []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}
+	if _, err := kadm.NewClient(cmdtest.Client(t, broker)).AlterTopicConfigs(t.Context(), compact, "t"); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestSeekWarnsThatABackfillRefusesACompactedTopic(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
 		cmdtest.FillTopic(t, broker, "t")
-		compact := []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}
-		if _, err := kadm.NewClient(cmdtest.Client(t, broker)).AlterTopicConfigs(t.Context(), compact, "t"); err != nil {
-			t.Fatal(err)
-		}
+		makeCompacted(t, broker)
 		seek := "seek g --topic t --to 5 --bootstrap " + broker + " --save " + filepath.Join(t.TempDir(), "gap.json")
 		(&liveGroup{t: t}).expect(seek, exit.OK, "topic t is compacted", "--allow-compacted",
 			"consumers stopped.*\n.*seek g --topic t --to 5 --save .* --execute &&\n.*backfill .* --by-key")
@@ -146,13 +151,25 @@ func TestPlanForACompactedTopicShowsThePauseFirst(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		g := startLiveGroup(t, kgo.DisableAutoCommit())
-		compact := []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}
-		if _, err := kadm.NewClient(cmdtest.Client(t, g.upstream)).AlterTopicConfigs(t.Context(), compact, "t"); err != nil {
-			t.Fatal(err)
-		}
-		g.expect("seek g --topic t --to latest --live --save "+filepath.Join(t.TempDir(), "gap.json"), exit.OK,
-			"pause g --execute &&\n.*seek g --topic t --to latest --save .* --live --execute &&\n"+
-				".*--by-key .*--execute -- COMMAND &&\n.*resume g --execute")
+		makeCompacted(t, g.upstream)
+		save := " --live --save " + filepath.Join(t.TempDir(), "gap.json")
+
+		g.expect("seek g --topic t:1 --to latest"+save, exit.OK,
+			"pause g --topic t:1 --execute &&\n.*seek g --topic t:1 --to latest --save .* --live --execute &&\n"+
+				".*--by-key .*--execute -- COMMAND &&\n.*resume g --topic t:1 --execute")
+
+		// Those steps would backfill the bad record, and leave the group paused.
+		cmdtest.AssertLacks(t, g.expect("seek g --topic t:1 --to 5"+save, exit.OK, "is compacted"), "pause g")
+	})
+}
+
+func TestSeekPastABadRecordSaysThatThePauseRemains(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startLiveGroup(t, kgo.DisableAutoCommit())
+		g.expect("pause g --topic t:1 --execute", exit.OK)
+		g.expect("seek g --topic t:1 --to 5 --live --execute --save "+filepath.Join(t.TempDir(), "gap.json"), exit.OK,
+			"stay paused until 'offset-sidecar groups resume'")
 	})
 }
 
@@ -176,9 +193,9 @@ func TestStoppedGroupWithSidecarsIsPausedBeforeABackfillByKey(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		g := startLiveGroup(t, kgo.DisableAutoCommit())
 		seek := " --topic t --to latest --execute --save "
-		g.expect("seek idle"+seek+filepath.Join(t.TempDir(), "gap.json"), exit.OK, "(?s)groups pause idle --execute.*--by-key")
+		g.expect("seek idle"+seek+filepath.Join(t.TempDir(), "gap.json"), exit.OK, "(?s)groups pause idle --topic t --execute.*--by-key")
 		time.Sleep(31 * time.Second)
-		g.expect("pause idle --execute", exit.OK)
+		g.expect("pause idle --topic t --execute", exit.OK)
 
 		out := g.expect("seek direct --bootstrap "+g.upstream+seek+filepath.Join(t.TempDir(), "gap.json"), exit.OK, "--by-key")
 		cmdtest.AssertLacks(t, out, "pause")

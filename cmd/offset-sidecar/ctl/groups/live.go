@@ -82,6 +82,7 @@ func applyLive(
 		return skips.partialFailure()
 	}
 
+	seeks[0].precedesBackfillByKey = saved.suggestsByKey()
 	seekErr := runLiveSeeks(ctx, c, kafka, seeks, succeeded, skips)
 	if err := saved.widen(seeks[0].changes()); err != nil {
 		return err

@@ -109,8 +109,7 @@ func (s *liveSeek) printResult() {
 		phrase.Fprintf(out, "The replay is queued in %s, because a consumer may finish one before it starts the next.\n",
 			phrase.Quantity(queued, "partition"))
 	}
-	// With --save, the next step is a backfill.
-	if paused > 0 && !s.invocation.IsSet("save") {
+	if paused > 0 && !s.precedesBackfillByKey {
 		phrase.Fprintf(out, "Paused partitions stay paused until 'offset-sidecar groups resume'.\n")
 	}
 	if unread > 0 {

@@ -74,7 +74,7 @@ func (k *kafkaClient) saveSkips(
 	if err := refuseFinished(c.String("save"), added); err != nil {
 		return nil, exit.UsageError(fmt.Errorf("--save: %w; choose a new name for the file. No offset was changed", err))
 	}
-	s.warnOfCompaction(ctx, k, added.Ranges)
+	isCompacted := s.warnOfCompaction(ctx, k, added.Ranges)
 	file, err := widen(c.String("save"), added)
 	if err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
@@ -89,6 +89,9 @@ func (k *kafkaClient) saveSkips(
 	phrase.Fprintf(c.Stdout, "%s the offsets of %s to %s%s.\n",
 		verb, describeRanges(added.Ranges), c.String("save"), besides)
 	if !c.Bool("execute") {
+		if isCompacted && !skipsNamedRecord(c, len(s.logs)) {
+			s.printStepsByKey(ctx, k)
+		}
 		return nil, nil
 	}
 
@@ -116,25 +119,20 @@ func refuseFinished(path string, added rangefile.File) error {
 	return nil
 }
 
-// warnOfCompaction warns of the topics that need a backfill by key. A login that cannot see that gets no warning.
-func (s *savedSkips) warnOfCompaction(ctx context.Context, k *kafkaClient, ranges rangefile.Ranges) {
+// warnOfCompaction warns of the topics that need a backfill by key, and reports whether there are any. A login that
+// cannot see that gets no warning.
+func (s *savedSkips) warnOfCompaction(ctx context.Context, k *kafkaClient, ranges rangefile.Ranges) bool {
 	if ranges.Count() == 0 {
-		return
+		return false
 	}
 	cleanups, _ := preflight.ReadCleanups(ctx, k.Kafka, ranges.Topics())
 	compacted := slices.DeleteFunc(ranges.Topics(), func(topic string) bool { return !cleanups[topic].IsCompacted })
-	if len(compacted) == 0 {
-		return
-	}
 
-	c := s.invocation
 	for _, topic := range compacted {
-		phrase.Fprintf(c.Stderr, "warning: --save: topic %s is compacted, so a backfill refuses it without --by-key or "+
-			"--allow-compacted: an old record could overwrite a newer one\n", topic)
+		phrase.Fprintf(s.invocation.Stderr, "warning: --save: topic %s is compacted, so a backfill refuses it without "+
+			"--by-key or --allow-compacted: an old record could overwrite a newer one\n", topic)
 	}
-	if !c.Bool("execute") {
-		s.printStepsByKey(ctx, k)
-	}
+	return len(compacted) > 0
 }
 
 // isInContainer reports whether the command runs in our image, or in any that Kubernetes, Docker or Podman has started.
@@ -223,6 +221,15 @@ func (s *savedSkips) widen(done []change) error {
 	return nil
 }
 
+// suggestsByKey reports whether the next step is a backfill by key. That needs a file that ends where the group stands
+// still, which a file without its bad record does not.
+func (s *savedSkips) suggestsByKey() bool {
+	if s == nil || s.file.Ranges.Count() == 0 {
+		return false
+	}
+	return s.stillness != preflight.Unchecked && !skipsNamedRecord(s.invocation, len(s.logs))
+}
+
 // printNextStep prints how to process the file.
 func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
 	if s == nil || s.file.Ranges.Count() == 0 {
@@ -237,8 +244,7 @@ func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
 		fmt.Fprintf(c.Stdout, "That file is in the container, so keep this copy:\n%s", s.file.Encode())
 	}
 
-	// A file that is to lose its bad record no longer ends where the group is, which a backfill by key requires.
-	if s.stillness != preflight.Unchecked && !skipsNamedRecord(c, len(s.logs)) {
+	if s.suggestsByKey() {
 		s.printBackfillByKey(ctx, k)
 	} else if hasMore := s.warnOfBadRecord(); hasMore {
 		k.printBackfillCommand(ctx, c, c.Stdout, c.String("save"))
