@@ -130,20 +130,23 @@ offset-sidecar recover --data-dir DIR --execute`,
 var advice = map[string]string{
 	"backfill": `
 Without --by-key, an old record can be processed after a newer one with the same key. With it, each key stays in
-order, and the group must stay paused or stopped until the backfill has succeeded. A failure repeats records. Do
-not backfill an application that ignores offsets below the highest that it has stored: it would drop records.
+order, and the group must stay paused until the backfill has succeeded. Stop a group without sidecars instead.
+A failure repeats records. Do not backfill an application that ignores offsets below the highest that it has
+stored: it would drop records.
 
 The application must take its brokers from KAFKA_BOOTSTRAP_SERVERS, connect without TLS or SASL, and keep its
 group id. Each copy needs its own ports and files. Transactions, Kafka Streams and assign() do not work.`,
 
 	"manifest": `
 If Kafka needs TLS or a login, save the application's Kafka settings in Java or librdkafka format, and pass that
-file as --upstream-config. It can name paths and variables of the application's container. The command then
-prints how to create the Secret, and which ACLs the sidecars need beyond the application's.
+file as --upstream-config. It can name paths and variables of the application's container. For a private CA, add
+ssl.ca.location or ssl.truststore.location. The command then prints how to create the Secret, and which ACLs the
+sidecars need beyond the application's.
 
 On Amazon MSK, the IAM policy needs these kafka-cluster actions instead of those ACLs: DescribeTopic and ReadData
 on the topic __consumer_offsets; DescribeGroup and AlterGroup on the groups __offset_sidecar.CLUSTER*; and
-CreateTopic, DescribeTopic, ReadData and WriteData on the topics __offset_sidecar.CLUSTER*.`,
+CreateTopic, DescribeTopic, ReadData and WriteData on the topics __offset_sidecar.CLUSTER*. CLUSTER is the
+sidecars' --cluster, by default the workload's name.`,
 
 	"groups import": `
 Offsets are valid in only one Kafka cluster. A copy of a topic, such as MirrorMaker's, usually has the same

@@ -192,7 +192,7 @@ func (g *Pool) advertise(m *memberlist.Config, bind string) (err error) {
 		return nil
 	}
 	if !ip.IsLoopback() {
-		return fmt.Errorf("gossip on %s would be unauthenticated; set --join-token, --gossip-key-file, "+
+		return fmt.Errorf("gossip on %s would be unauthenticated; set --join-token-file, --gossip-key-file, "+
 			"--peer-cert with --peer-key and --peer-ca, or --insecure-peers", ip)
 	}
 	m.CIDRsAllowed, err = memberlist.ParseCIDRs([]string{"127.0.0.0/8", "::1/128"})

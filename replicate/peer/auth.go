@@ -251,7 +251,7 @@ func handshakeError(err error) error {
 	return fmt.Errorf("invalid handshake from the peer: %w", err)
 }
 
-const sameTokenHint = "set the same --join-token on every sidecar in the cluster"
+const sameTokenHint = "give every sidecar in the cluster the same token in --join-token-file"
 
 // receiveHello reads a hello and returns its body. The dialer must prove knowledge of the token first, so that an
 // unauthenticated peer gets no MAC to brute-force offline.

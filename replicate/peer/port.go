@@ -87,7 +87,7 @@ var (
 
 const (
 	unsecuredReason = "peer is not on loopback, and peer authentication is not configured"
-	unsecuredHint   = "on every sidecar, set --join-token, or --peer-cert, --peer-key and --peer-ca, " +
+	unsecuredHint   = "on every sidecar, set --join-token-file, or --peer-cert, --peer-key and --peer-ca, " +
 		"or --insecure-peers"
 	floodHint = "check whether something is repeatedly connecting to the peer port"
 )

@@ -253,7 +253,6 @@ func TestCompactionKeepsNewestRecordsAndOffsets(t *testing.T) {
 	}
 }
 
-// A new replica, or one that has restarted, applies hours of entries within one flush interval.
 // A record whose key is not repeated is written twice, and a tombstone may need a block of its own.
 func TestFlushOfDistinctKeysFitsItsTransactions(t *testing.T) {
 	for _, size := range []int{0, 30, 1000, maxInlineValueBytes} {
@@ -273,6 +272,7 @@ func TestFlushOfDistinctKeysFitsItsTransactions(t *testing.T) {
 	}
 }
 
+// A new replica, or one that has restarted, applies hours of entries within one flush interval.
 func TestFlushKeepsEveryRecordOfAFastReplay(t *testing.T) {
 	const commits = 100
 	r := openTest(t, t.TempDir())

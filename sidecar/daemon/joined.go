@@ -131,7 +131,7 @@ func (j joinState) discoveryProblem() *joinProblem {
 	case replicate.JoinRejected:
 		return &joinProblem{
 			cause: "the peers reject this sidecar", detail: detail,
-			hint: "give all sidecars the same --cluster, and the same --join-token or --gossip-key-file",
+			hint: "give all sidecars the same --cluster, and the same --join-token-file or --gossip-key-file",
 		}
 	}
 	return &joinProblem{cause: "no active sidecar yet", detail: j.waiting, normal: true}

@@ -22,7 +22,7 @@ func findWorkloads(file *manifestFile) (found []*workload, err error) {
 		switch {
 		case !known && w.Kind == "" && nodeAt(o, "services") != nil:
 			return nil, fmt.Errorf("this is a Docker Compose file, not a Kubernetes manifest: " +
-				"see examples/docker-compose for one with sidecars")
+				"add a service that runs 'offset-sidecar run --upstream BROKER:PORT', as in examples/docker-compose")
 		case workloadRef(o) != "":
 			others = append(others, "a Rollout without a pod template")
 			continue
