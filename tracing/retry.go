@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 )
 
@@ -47,7 +48,7 @@ func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Rea
 		err := w.remarks.filter(w.export(spans, timeout), w.logger)
 		delay := requestedDelay(err)
 		w.logChange(err, delay)
-		if delay == 0 || !sleep(w.stopped, delay) {
+		if delay == 0 || !sleep.For(w.stopped, delay) {
 			break
 		}
 	}
@@ -63,7 +64,7 @@ func (w *retryingExporter) export(spans []sdktrace.ReadOnlySpan, timeout time.Du
 	for start, wait := time.Now(), initialBackoff; ; wait *= 2 {
 		err := w.SpanExporter.ExportSpans(ctx, spans)
 		mayRetry := errors.As(err, new(*url.Error)) && time.Since(start)+wait <= maxRetryTime
-		if !mayRetry || !sleep(ctx, wait) {
+		if !mayRetry || !sleep.For(ctx, wait) {
 			return err
 		}
 	}
@@ -95,14 +96,4 @@ func (w *retryingExporter) close() {
 	defer cancel()
 	_ = w.queue.Shutdown(ctx)
 	w.stop()
-}
-
-// sleep waits for d, and reports false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -161,13 +161,3 @@ func tenureExpiry(decision *kgo.Record) time.Time {
 	}
 	return decision.Timestamp
 }
-
-// sleepContext waits for the given time. It returns false if ctx is done first.
-func sleepContext(ctx context.Context, wait time.Duration) bool {
-	select {
-	case <-time.After(wait):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -77,7 +78,7 @@ func prepareElectionTopic(ctx context.Context, kafka *kgo.Client, topic string) 
 		if err == nil {
 			break
 		}
-		if !kerr.IsRetriable(err) || !sleepContext(ctx, initialBackoff) {
+		if !kerr.IsRetriable(err) || !sleep.For(ctx, initialBackoff) {
 			return 0, 0, err
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -106,7 +107,7 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 	name := kmsg.NameForKey(req.Key())
 	var slow time.Duration
 	u.WithLock(func() { slow = u.RequestDelay[name] })
-	if slow > 0 && !sleep(ctx, slow) {
+	if slow > 0 && !sleep.For(ctx, slow) {
 		return nil, ctx.Err()
 	}
 	var hangs func(kmsg.Request) bool
@@ -116,7 +117,7 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 		defer func() { time.Sleep(delay(req)) }()
 	}
 	if hangs != nil && hangs(req) {
-		sleep(ctx, hangTime)
+		sleep.For(ctx, hangTime)
 		return nil, cmp.Or(ctx.Err(), ErrDown)
 	}
 	u.mu.Lock()
@@ -500,16 +501,6 @@ func (u *Upstream) JoinDirectly(t *testing.T, memberID string) *kmsg.JoinGroupRe
 	return resp
 }
 
-// sleep waits for d, and reports false if ctx is canceled first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // configure rejects the value "wrong". It also rejects group resources unless the fake upstream supports group configs.
 func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 	set := func(resource string, values map[string]*string, only bool) int16 {
@@ -589,7 +580,7 @@ func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request
 	}
 	var slow time.Duration
 	u.WithLock(func() { slow = u.RequestDelay["relayed"] + u.RequestDelay["relayed "+kmsg.NameForKey(req.Key())] })
-	if slow > 0 && !sleep(ctx, slow) {
+	if slow > 0 && !sleep.For(ctx, slow) {
 		return nil, ctx.Err()
 	}
 	u.mu.Lock()

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 )
 
 // cgroup is a control group. With cgroup v1 it belongs to a single controller.
@@ -121,7 +123,7 @@ func (g *MemoryLimit) Remove() {
 
 // sample records the peaks for PeakPinned until ctx is done.
 func (g *MemoryLimit) sample(ctx context.Context) {
-	for ; ctx.Err() == nil; sleep(ctx, 50*time.Millisecond) {
+	for ; ctx.Err() == nil; sleep.For(ctx, 50*time.Millisecond) {
 		var anonymous, sockets int64
 		if g.v2 {
 			anonymous, _ = g.readInt("memory.stat", "anon")

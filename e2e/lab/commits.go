@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -64,7 +65,7 @@ func (c *CommitLoad) Run(ctx context.Context, from int64) *LoadResult {
 				groups = append(groups, i)
 			}
 			if c.Interval > 0 { // stagger the connections, like independent consumers
-				sleep(ctx, c.Interval*time.Duration(n)/time.Duration(conns))
+				sleep.For(ctx, c.Interval*time.Duration(n)/time.Duration(conns))
 			}
 			c.commit(ctx, from, groups, func(group int, round int64, took time.Duration, err error) {
 				mu.Lock()
@@ -82,13 +83,6 @@ func (c *CommitLoad) Run(ctx context.Context, from int64) *LoadResult {
 	}
 	wg.Wait()
 	return result
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }
 
 func (c *CommitLoad) commit(ctx context.Context, from int64, groups []int, report func(int, int64, time.Duration, error)) {
@@ -111,12 +105,12 @@ func (c *CommitLoad) commit(ctx context.Context, from int64, groups []int, repor
 			if cause := connectionError(err); cause != nil {
 				conn.Close()
 				conn, err = nil, fmt.Errorf("connection: %w", cause)
-				sleep(ctx, 100*time.Millisecond)
+				sleep.For(ctx, 100*time.Millisecond)
 			}
 			report(i, round, time.Since(sent), err)
 		}
 		if c.Interval > 0 {
-			sleep(ctx, c.Interval-time.Since(start))
+			sleep.For(ctx, c.Interval-time.Since(start))
 		}
 	}
 }

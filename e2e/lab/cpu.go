@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 )
 
 // CPULimit is a control group with a CPU quota.
@@ -42,7 +44,7 @@ func (g *CPULimit) Throttled() (int64, error) { return g.readInt("cpu.stat", "nr
 func (p *Process) WatchStalls(ctx context.Context) func() time.Duration {
 	var longest atomic.Int64
 	go func() {
-		for previous, since := int64(0), time.Now(); ctx.Err() == nil; sleep(ctx, 10*time.Millisecond) {
+		for previous, since := int64(0), time.Now(); ctx.Err() == nil; sleep.For(ctx, 10*time.Millisecond) {
 			longest.Store(max(longest.Load(), int64(time.Since(since)))) // also counts a pause of the whole machine
 			if current := p.cpuTime(); current != previous {
 				previous, since = current, time.Now()

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 )
 
 // directFaults start consumers that bypass the sidecars.
@@ -32,7 +34,7 @@ func (f *injection) joinDirectly(mustRead bool) error {
 			ctx, cancel := context.WithCancel(f.t.Context())
 			running.Go(func() { f.supervise(ctx, m) })
 			for mustRead && !m.hasRead.Load() && ctx.Err() == nil { // the round has a time limit
-				sleep(ctx, 200*time.Millisecond)
+				sleep.For(ctx, 200*time.Millisecond)
 			}
 			f.wait()
 			cancel()

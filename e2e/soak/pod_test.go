@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 )
 
 // group is a consumer group of the test. All read the input topic.
@@ -164,7 +165,7 @@ func (h *ownerHistory) dropAll(m *member, at time.Time) {
 
 // supervise restarts a consumer that exits by itself, as some libraries demand after their session has expired.
 func (s *system) supervise(ctx context.Context, m *member) {
-	for ; ctx.Err() == nil; sleep(ctx, 100*time.Millisecond) {
+	for ; ctx.Err() == nil; sleep.For(ctx, 100*time.Millisecond) {
 		m.mu.Lock()
 		if !m.process.Alive() && ctx.Err() == nil {
 			s.stopMember(m, 0)
@@ -232,7 +233,7 @@ func (s *system) probe(ctx context.Context, p *pod) {
 		watched = append(watched, "probe-"+other.name, groups[i%len(groups)].name)
 	}
 	var conn *lab.Conn
-	for n := 0; ctx.Err() == nil; sleep(ctx, 200*time.Millisecond) {
+	for n := 0; ctx.Err() == nil; sleep.For(ctx, 200*time.Millisecond) {
 		started := time.Now()
 		var err error
 		if n++; conn == nil {

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -61,7 +62,7 @@ func (r *recordLog) checkReached(p groupPartition, end int) error {
 
 // produce writes a record to every partition once a second, directly to the brokers.
 func (s *system) produce(ctx context.Context, cl *kgo.Client) {
-	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
+	for ; ctx.Err() == nil; sleep.For(ctx, time.Second) {
 		offset := s.records.produced.Add(1) - 1
 		for p := range int32(partitions) {
 			record := &kgo.Record{Topic: inputTopic, Partition: p, Key: fmt.Appendf(nil, "%d/%d", p, offset),

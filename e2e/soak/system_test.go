@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -84,13 +85,6 @@ func (s *system) must(err error) {
 	s.t.Helper()
 	if s.check(err) != nil {
 		s.t.FailNow()
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }
 
@@ -241,7 +235,7 @@ func (s *system) startLoad() {
 
 // watchUpstream tells the offset history which of a group's commits have reached Kafka.
 func (s *system) watchUpstream(ctx context.Context, upstream *kadm.Client, group string) {
-	for ; ctx.Err() == nil; sleep(ctx, 500*time.Millisecond) {
+	for ; ctx.Err() == nil; sleep.For(ctx, 500*time.Millisecond) {
 		// This fails during some faults, and then returns no offsets.
 		offsets, _ := upstream.FetchOffsets(ctx, group)
 		for partition, offset := range offsets[inputTopic] {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 )
 
 // findings is what the lease has found out about other sidecar clusters with this one's name. Their placeholders have
@@ -50,7 +51,7 @@ func (s *sharedFindings) awaitCheck(ctx context.Context) findings {
 		if found.checked || time.Since(start) >= leaseCheckWait {
 			return found
 		}
-		if !sleep(ctx, progressInterval) {
+		if !sleep.For(ctx, progressInterval) {
 			return found
 		}
 	}

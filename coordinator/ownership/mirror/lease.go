@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
@@ -120,7 +121,7 @@ func (l *lease) run(ctx context.Context) {
 			l.serveIfDue(err)
 		}
 
-		if !sleep(ctx, pause) {
+		if !sleep.For(ctx, pause) {
 			return
 		}
 	}
@@ -276,7 +277,7 @@ func (l *lease) giveUpAsNonMember(ctx context.Context) {
 		if !errors.Is(err, kerr.UnknownMemberID) {
 			return
 		}
-		if !sleep(ctx, ownership.UrgentRetry) {
+		if !sleep.For(ctx, ownership.UrgentRetry) {
 			return
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -280,7 +281,7 @@ func (m *Mirror) UnscopedLease(ctx context.Context) (Marker, error) {
 func confirmed(ctx context.Context, read func(context.Context) (Marker, error)) (Marker, error) {
 	marker, err := read(ctx)
 	mayBeFailover := err == nil && !marker.Active && !marker.Stopped
-	if mayBeFailover && sleep(ctx, failoverGap) {
+	if mayBeFailover && sleep.For(ctx, failoverGap) {
 		marker, err = read(ctx)
 	}
 	return marker, errors.Join(err, ctx.Err())

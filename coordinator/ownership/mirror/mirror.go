@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -156,7 +157,7 @@ func (m *Mirror) Flush(ctx context.Context) {
 		machine.Flush(now)
 		flushed = machine.Flushed()
 	})
-	for active && !flushed && sleep(ctx, progressInterval) {
+	for active && !flushed && sleep.For(ctx, progressInterval) {
 		active = m.loop.Call(term, func(_ time.Time, machine *ownership.Machine) { flushed = machine.Flushed() })
 	}
 }
@@ -166,15 +167,5 @@ func (m *Mirror) signalWork() {
 	select {
 	case m.hasWork <- struct{}{}:
 	default:
-	}
-}
-
-// sleep waits for d, and reports false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

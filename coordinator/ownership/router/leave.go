@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -184,7 +185,7 @@ func (rt *Router) deliverLeave(ctx context.Context, l *upstreamLeave, done func(
 
 		rt.logger.Debug("failed to remove member from upstream group",
 			"group", l.request.Group, "member", l.request.MemberID, "err", err)
-		sleep(ctx, l.backoff())
+		sleep.For(ctx, l.backoff())
 	}
 	return false
 }
@@ -214,7 +215,7 @@ func (rt *Router) inheritLeaves() {
 	go func() {
 		defer panics.Recover(rt.loop.Abort)
 		for range leaveTimeout / recordInterval {
-			sleep(active, recordInterval)
+			sleep.For(active, recordInterval)
 			rt.updateRemovals(active, term)
 		}
 	}()
@@ -229,15 +230,7 @@ func (rt *Router) updateRemovals(active context.Context, term uint64) {
 		if err := rt.loop.Change(term, update); err == nil {
 			return
 		}
-		sleep(active, recordInterval)
-	}
-}
-
-// sleep returns after d, or earlier if ctx is done.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
+		sleep.For(active, recordInterval)
 	}
 }
 

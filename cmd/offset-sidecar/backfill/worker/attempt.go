@@ -20,6 +20,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -152,10 +153,8 @@ func (a *attempt) watchTopics(ctx context.Context, k *remote.Kafka) {
 		}
 		a.filter.With(func(m *part.Machine) { m.TopicsChecked(began, err) })
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, topicCheckInterval) {
 			return
-		case <-time.After(topicCheckInterval):
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/urfave/cli/v2"
@@ -214,10 +215,7 @@ func (t *task) awaitPreflight(ctx context.Context, log io.Writer, limit time.Dur
 			fmt.Fprintf(log, "Part %d is waiting for Kafka: %s\n", t.index, phrase.Escape(err.Error()))
 		}
 
-		select {
-		case <-ctx.Done():
-		case <-time.After(topicCheckInterval):
-		}
+		sleep.For(ctx, topicCheckInterval)
 	}
 	return nil, stopped
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 )
 
 // Kubernetes restarts the application without limit, and neither starts 'worker wait' nor ends the pod after it until it
@@ -48,12 +49,12 @@ func guard(c *subcommand.Invocation) error {
 			_ = os.WriteFile(filepath.Join(dir, overdueFile), nil, 0o644)
 			return evict(ctx, c, overdue)
 		}
-		if !sleep(ctx, guardInterval) {
+		if !sleep.For(ctx, guardInterval) {
 			return nil
 		}
 	}
 
-	if !sleep(ctx, endTimeout) {
+	if !sleep.For(ctx, endTimeout) {
 		return nil
 	}
 	return evict(ctx, c, nil) // 'worker wait' has reported the reason
@@ -76,14 +77,4 @@ func evict(ctx context.Context, c *subcommand.Invocation, failure *part.Failure)
 func exists(dir, name string) bool {
 	_, err := os.Stat(filepath.Join(dir, name))
 	return err == nil
-}
-
-// sleep waits, and reports whether ctx has lasted that long.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
@@ -75,10 +76,8 @@ func awaitResult(ctx context.Context, c *subcommand.Invocation, dir string) erro
 			return fmt.Errorf("'worker run' has not written to --state-dir %s for %v; see its log", dir, MaxSilence)
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, observeInterval) {
 			return stopped
-		case <-time.After(observeInterval):
 		}
 	}
 }
@@ -95,8 +94,8 @@ func reportResult(c *subcommand.Invocation, status Status) error {
 
 	hasLostConsumer := failure.Cause == part.Interrupted && failure.Position != ""
 	if hasLostConsumer || failure.Cause == part.NotJoined {
-		failure.Message += ". The application may have crashed. Kubernetes then restarts it, so its log shows only the " +
-			"last run; for the crash, see 'kubectl logs --previous " + c.String("logs") + "' or 'kubectl describe pod'"
+		failure.Message += ". If 'kubectl describe pod' shows restarts, the application may have crashed. Its log then has " +
+			"only the last run; for the crash, see 'kubectl logs --previous " + c.String("logs") + "'"
 	}
 	return exitError(failure)
 }

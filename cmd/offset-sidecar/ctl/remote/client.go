@@ -150,13 +150,3 @@ func metadataRequest(topics ...string) *kmsg.MetadataRequest {
 	}
 	return req
 }
-
-// sleep waits for some time, and reports false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}

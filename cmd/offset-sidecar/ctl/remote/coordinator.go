@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -48,7 +49,7 @@ func (c *Client) askCoordinator(ctx context.Context, req kmsg.Request) (kmsg.Res
 		if time.Now().After(deadline) {
 			c.giveUpOn(node, failure)
 		}
-		if c.whyGivenUp(node) != nil || !sleep(ctx, retryInterval) {
+		if c.whyGivenUp(node) != nil || !sleep.For(ctx, retryInterval) {
 			return resp, err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -128,7 +129,7 @@ func (k *Kafka) listBroker(ctx context.Context, node int32) brokerListing {
 			result.err = kerr.ErrorForCode(resp.ErrorCode)
 		}
 
-		if !isTransient(result.err) || time.Now().After(deadline) || !sleep(ctx, retryInterval) {
+		if !isTransient(result.err) || time.Now().After(deadline) || !sleep.For(ctx, retryInterval) {
 			return result
 		}
 	}
@@ -181,7 +182,7 @@ func (k *Kafka) lacksCoordinator(ctx context.Context) bool {
 		return false
 	}
 	if err != nil {
-		sleep(ctx, topicCreationWait)
+		sleep.For(ctx, topicCreationWait)
 	}
 
 	var unavailable atomic.Bool

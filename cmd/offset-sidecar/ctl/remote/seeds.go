@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -61,7 +62,7 @@ func isUnreachable(err error) bool {
 }
 
 func (s *seedList) ping(ctx context.Context, addr string, delay time.Duration) error {
-	if !sleep(ctx, delay) {
+	if !sleep.For(ctx, delay) {
 		return ctx.Err()
 	}
 	client, err := kgo.NewClient(append(slices.Clone(s.opts), kgo.SeedBrokers(addr))...)

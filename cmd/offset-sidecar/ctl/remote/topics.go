@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -81,7 +82,7 @@ func (k *Kafka) listOffsetsUntil(
 
 	// The partitions whose leader has just changed share one more round.
 	nextRound := sync.OnceValues(func() (OffsetLookup, error) {
-		sleep(ctx, retryInterval)
+		sleep.For(ctx, retryInterval)
 		return k.listOffsetsUntil(ctx, deadline, timestamp, names)
 	})
 
