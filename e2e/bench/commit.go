@@ -57,7 +57,7 @@ func (b *bench) replicated() error {
 	if err := three.warmUp(sidecars); err != nil {
 		return err
 	}
-	for _, load := range []commitLoad{busyLoad, singleLoad} {
+	for _, load := range []commitLoad{busyLoad, singleLoad, wideLoad} {
 		if err := three.compareCommits("3 sidecars", load, candidate{addrs: kafka.Addrs()}, sidecars); err != nil {
 			return err
 		}
