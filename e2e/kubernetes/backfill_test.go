@@ -26,10 +26,11 @@ func (a *app) startBackfill(workload, ranges string, flags ...string) string {
 	return strings.Fields(a.run(yaml, "kubectl", "-n", a.namespace, "create", "-f", "-", "-o", "name"))[1]
 }
 
-// jobCommand runs the guide's command that contains a text, for a Job.
+// jobCommand runs the manual's command that contains a text, for a Job.
 func (a *app) jobCommand(job, text, dir string) (string, error) {
 	a.t.Helper()
-	blocks := a.pageBlocks("backfill.md", "On Kubernetes")
+	blocks := slices.Concat(
+		a.pageBlocks("guides/backfill.md", "On Kubernetes"), a.pageBlocks("reference/backfills.md", "Failures of a Job"))
 	command := blocks[slices.IndexFunc(blocks, func(block string) bool { return strings.Contains(block, text) })]
 	command = strings.NewReplacer("NAME", filepath.Base(job), "kubectl", "kubectl -n "+a.namespace, "index=3", "index=0").
 		Replace(command)
@@ -137,7 +138,16 @@ func TestBackfillByKeyKeepsOrderWhileTheGroupIsPaused(t *testing.T) {
 	if a.backfillSucceeds(a.startBackfill(workload, ranges, "--by-key", "--parts=1", "--image", released.image)) {
 		t.Fatal("an image without --by-key has succeeded")
 	}
-	job := a.startBackfill(workload, ranges, "--by-key", "--parts=2", "--rate=50")
+
+	// The guide's steps repeat the pause and the seek, which adds to the same file.
+	dir := t.TempDir()
+	check(t, os.WriteFile(dir+"/deployment.yaml", []byte(workload), 0o600))
+	a.shell(dir)(strings.NewReplacer(
+		"deploy/billing", "deploy/"+a.name, "--name billing", "--name "+a.name, "billing", a.namespace,
+		"--parts 16 --workers 16", "--parts 2 --workers 2 --rate 50",
+	).Replace(a.pageBlocks("guides/backfill.md", "A Job by key")[0]))
+	job := strings.Fields(a.kubectl("get", "-f", dir+"/job.yaml", "-o", "name"))[1]
+
 	a.kubectl("delete", "pod", a.busyWorker(job, "0").Metadata.Name)
 	if !a.backfillSucceeds(job) {
 		t.Fatal("the Job has failed")

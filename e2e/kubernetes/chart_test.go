@@ -180,7 +180,7 @@ func TestHelmWithAnchors(t *testing.T) {
 	a.orderly("add the label", 3, a.addLabel)
 	a.scale(0, 3)
 
-	removal := slices.Concat(a.pageBlocks("migrating.md", "With the chart"), a.pageBlocks("migrating.md", "Deleting the Secrets"))
+	removal := slices.Concat(a.pageBlocks("guides/migrating.md", "With the chart"), a.pageBlocks("guides/migrating.md", "Deleting the Secrets"))
 	a.shell(t.TempDir())(strings.ReplaceAll(strings.Join(removal, ""), "orders", a.name))
 	if left := a.installed(); left != original {
 		t.Errorf("the removal has left:\n%s\nwant:\n%s", left, original)

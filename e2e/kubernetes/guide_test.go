@@ -15,11 +15,11 @@ import (
 var codeBlock = regexp.MustCompile("(?s)```\\w+\n(.*?) *```")
 
 // guideBlocks returns the code under a heading of the guide, with the application's variable and namespace.
-func (a *app) guideBlocks(heading string) []string { return a.pageBlocks("kubernetes.md", heading) }
+func (a *app) guideBlocks(heading string) []string { return a.pageBlocks("guides/kubernetes.md", heading) }
 
-// pageBlocks is like guideBlocks, for any guide.
+// pageBlocks is like guideBlocks, for any page of the manual.
 func (a *app) pageBlocks(page, heading string) (blocks []string) {
-	guide, err := os.ReadFile("../../docs/guides/" + page)
+	guide, err := os.ReadFile("../../docs/" + page)
 	check(a.t, err)
 	_, section, _ := strings.Cut(string(guide), "## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n##")
@@ -135,8 +135,8 @@ func TestEachPathOfTheGuide(t *testing.T) {
 			a.orderly("add the sidecars", 3, func() { run(createToken, addSidecar, steps[2]) })
 
 			run("kubectl create secret generic orders-sidecars-login")
-			run(strings.Join(a.pageBlocks("migrating.md", path.removal), removeComponent))
-			run(a.pageBlocks("migrating.md", "Deleting the Secrets")...)
+			run(strings.Join(a.pageBlocks("guides/migrating.md", path.removal), removeComponent))
+			run(a.pageBlocks("guides/migrating.md", "Deleting the Secrets")...)
 			if left := a.installed(); left != original {
 				t.Errorf("the removal has left:\n%s\nwant:\n%s", left, original)
 			}

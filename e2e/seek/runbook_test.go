@@ -81,7 +81,7 @@ func TestBadRecordRunbook(t *testing.T) {
 		}
 		g.Run(t, "seek", g.SeekFlags(3, bad+1)...)
 		resumedAt := time.Now()
-		g.Run(t, "resume")
+		g.Run(t, "resume", g.Topic(3))
 		g.Finish(t)
 		g.CheckUnread(t, 3, resumedAt, 0, bad+1)
 	})
