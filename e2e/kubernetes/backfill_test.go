@@ -5,7 +5,6 @@ package kubernetes
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -92,21 +91,36 @@ func (a *app) groups(in pod, args ...string) string {
 	return out
 }
 
-// pauseAndSkipBacklog installs one pod, and leaves its group paused after a backlog. It returns that as a range file.
-func (a *app) pauseAndSkipBacklog() (production pod, ranges string) {
+// pauseUntilBehind installs one pod, and pauses its group until that has a backlog.
+func (a *app) pauseUntilBehind() (production pod) {
 	a.createSecret()
 	a.step("install", 1, func() { a.rollOut(a.manifest(current, a.deploymentOf(a.name, "app: "+a.name, 1))) })
 	production = a.pods()[0]
 
 	a.groups(production, "pause")
 	wait.For(a.t, "the group lags", func() bool { return a.records.produced()-len(a.records.since(0)) > 1000 })
-	out := a.groups(production, "seek", "--all-topics", "--to=latest", "--live", "--save=/dev/shm/gap.json")
-	return production, regexp.MustCompile(`(?ms)^\{$.*^\}$`).FindString(out)
+	return production
+}
+
+// saveBacklog runs the guide's commands in dir, for the application. It returns the range file that they write.
+func (a *app) saveBacklog(dir string, commands ...string) string {
+	a.t.Helper()
+	script := strings.NewReplacer(
+		"deploy/billing", "deploy/"+a.name, "billing", a.namespace,
+		"deploy/analytics", "deploy/"+a.name, "analytics", a.namespace,
+		"--parts 16 --workers 16", "--parts 2 --workers 2 --rate 50",
+	).Replace(strings.Join(commands, "\n"))
+	a.shell(dir)(script, "cp $gap ranges.json")
+
+	ranges, err := os.ReadFile(dir + "/ranges.json")
+	check(a.t, err)
+	return string(ranges)
 }
 
 func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
 	a := newApp(t)
-	production, ranges := a.pauseAndSkipBacklog()
+	production := a.pauseUntilBehind()
+	ranges := a.saveBacklog(t.TempDir(), a.pageBlocks("guides/backfill.md", "On Kubernetes")[0])
 	a.groups(production, "resume")
 	wait.For(t, "new records come first", func() bool { return len(a.records.skipped()) > 900 })
 
@@ -132,20 +146,9 @@ func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
 
 func TestBackfillByKeyKeepsOrderWhileTheGroupIsPaused(t *testing.T) {
 	a := newApp(t)
-	production, ranges := a.pauseAndSkipBacklog()
-	workload := a.kubectl("get", "deployment", a.name, "-o", "yaml")
-
-	if a.backfillSucceeds(a.startBackfill(workload, ranges, "--by-key", "--parts=1", "--image", released.image)) {
-		t.Fatal("an image without --by-key has succeeded")
-	}
-
-	// The guide's steps repeat the pause and the seek, which adds to the same file.
+	production := a.pauseUntilBehind()
 	dir := t.TempDir()
-	check(t, os.WriteFile(dir+"/deployment.yaml", []byte(workload), 0o600))
-	a.shell(dir)(strings.NewReplacer(
-		"deploy/billing", "deploy/"+a.name, "--name billing", "--name "+a.name, "billing", a.namespace,
-		"--parts 16 --workers 16", "--parts 2 --workers 2 --rate 50",
-	).Replace(a.pageBlocks("guides/backfill.md", "A Job by key")[0]))
+	ranges := a.saveBacklog(dir, a.pageBlocks("guides/backfill.md", "A Job by key")...)
 	job := strings.Fields(a.kubectl("get", "-f", dir+"/job.yaml", "-o", "name"))[1]
 
 	a.kubectl("delete", "pod", a.busyWorker(job, "0").Metadata.Name)
@@ -153,6 +156,11 @@ func TestBackfillByKeyKeepsOrderWhileTheGroupIsPaused(t *testing.T) {
 		t.Fatal("the Job has failed")
 	}
 	a.expectFailedAttempts(job, "1")
+
+	workload := a.kubectl("get", "deployment", a.name, "-o", "yaml")
+	if a.backfillSucceeds(a.startBackfill(workload, ranges, "--by-key", "--parts=1", "--image", released.image)) {
+		t.Fatal("an image without --by-key has succeeded")
+	}
 
 	before := len(a.records.since(0))
 	a.groups(production, "resume")
