@@ -249,9 +249,10 @@ const (
 )
 
 func (a *aging) measure() usage {
-	// Connections and requests come and go, so the lowest of several counts is the steady one.
+	// Connections come and go, so the lowest count is the steady one. Those that an event has opened stay for about a
+	// minute, until they are closed as idle, and have up to 40 goroutines.
 	u := usage{goroutines: runtime.NumGoroutine()}
-	for range 10 {
+	for range 120 {
 		time.Sleep(time.Second)
 		u.goroutines = min(u.goroutines, runtime.NumGoroutine())
 	}
