@@ -37,12 +37,19 @@ func TestBackfillJobEndsIfItsApplicationExitsAtOnce(t *testing.T) {
 	a := newApp(t)
 	job := a.startFaultyBackfill(a.writtenRanges(a.namespace, 100), "-misspelled", "--workers=1", "--parts=4")
 
+	// An eviction removes the logs, sometimes before the kubelet has copied their end to the pod's final status.
+	wait.NoError(t, func() error {
+		return containsAll(a.kubectl("describe", "pods"), "what to do on SIGTERM") // from the counter's usage
+	})
+
 	// The kubelet may happen to see the application running. Then the part fails at the join timeout.
 	a.expectFailure(job, "PodFailurePolicy")
 	a.expectFailedAttempts(job, "1")
 	described := a.kubectl("describe", "pods")
 	t.Log("evicted:", strings.Contains(described, "Evicted"))
-	check(t, containsAll(described, "what to do on SIGTERM")) // from the counter's usage
+	if !regexp.MustCompile(`Exit Code: +2\n`).MatchString(described) {
+		t.Errorf("the application's exit code is missing from:\n%s", described)
+	}
 }
 
 func TestBackfillJobEndsIfItsApplicationCannotBeCreated(t *testing.T) {

@@ -26,9 +26,10 @@ const (
 	guardInterval = time.Second
 )
 
-var overdue = part.Failuref(part.NotJoined, "the application did not start in time, so the pod has itself evicted. It may "+
-	"crash at once, or lack its image or a Secret: see its container in 'kubectl describe pod'. If its image takes over "+
-	"5 minutes to pull, raise --join-timeout")
+var overdue = part.Failuref(part.NotJoined, "the application did not start in time, so Kubernetes evicts the pod. The "+
+	"application may crash at once, or lack its image or a Secret: see its container in 'kubectl describe pod'. If the "+
+	"eviction has removed its output, create the Job again, and read the log at once. If its image takes over 5 minutes "+
+	"to pull, raise --join-timeout")
 
 // guard implements 'worker guard'.
 func guard(c *subcommand.Invocation) error {
