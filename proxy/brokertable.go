@@ -87,7 +87,7 @@ func (t *brokerTable) init(p *Proxy) {
 	t.controller = -1
 }
 
-// setBrokers updates the table from the sidecar's own upstream client, whose broker list is authoritative.
+// setBrokers updates the table from the sidecar's own upstream client, whose addresses are authoritative.
 func (t *brokerTable) setBrokers(cluster upstream.Brokers) {
 	if len(cluster.Brokers) == 0 {
 		return
@@ -121,7 +121,7 @@ func (t *brokerTable) setCurrent(endpoints []wire.Endpoint) {
 	t.updateCommonVersions()
 }
 
-// maxOwnMetadataAge is how long the upstream client's broker list takes precedence over responses sent to clients.
+// maxOwnMetadataAge is how long the upstream client's addresses take precedence over those in responses to clients.
 const maxOwnMetadataAge = 2 * time.Minute
 
 // learnBrokers opens listeners for the brokers in a response before the client receives it. If the sidecar's own client
@@ -131,7 +131,7 @@ func (t *brokerTable) learnBrokers(endpoints []wire.Endpoint, listing brokerList
 		return
 	}
 
-	// While the sidecar's own list is fresh, a response only adds the brokers that are missing from it.
+	// While the sidecar's own list is fresh, a response changes none of its addresses.
 	t.proxy.upstream.RequestRefresh()
 	own := t.proxy.upstream.Brokers()
 	ownIsFresh := len(own.Brokers) > 0 && time.Since(own.At) < maxOwnMetadataAge
@@ -146,7 +146,8 @@ func (t *brokerTable) learnBrokers(endpoints []wire.Endpoint, listing brokerList
 
 	changed := t.add(endpoints, policy, moveIfInUse)
 	switch {
-	case listing == allBrokers && !ownIsFresh:
+	case listing == allBrokers:
+		// The client lists groups only at these brokers, so it would miss a group that is placed on any other.
 		t.setCurrent(endpoints)
 	case len(t.currentIDs) == 0:
 		// Until a whole list arrives, the known brokers stand in for it, so that groups have a coordinator.

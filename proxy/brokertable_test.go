@@ -160,6 +160,26 @@ func TestBrokersAreLearnedFromRelayedResponses(t *testing.T) {
 	c.receive()
 }
 
+// A client lists groups only at the brokers in its Metadata response, so no group may be placed on another.
+func TestGroupsLeaveABrokerAsSoonAsAClientHasSeenItLeave(t *testing.T) {
+	var listed atomic.Pointer[fakeBroker]
+	remaining := newBroker(t, 1, func(r request) []byte { return metadataOf(listed.Load())(r) })
+	listed.Store(remaining)
+	s := start(t, config(remaining.addr()), func(s *testProxy) {
+		s.brokers.set(
+			upstream.Broker{ID: 1, Host: "127.0.0.1", Port: int32(portOf(remaining.addr()))},
+			upstream.Broker{ID: 2, Host: "127.0.0.1", Port: 1},
+		)
+	})
+
+	dial(t, s.Addr().String()).call(metadata())
+	for i := range 30 {
+		if id := "g" + itoa(i); s.Node(id) != 1 {
+			t.Fatalf("group %s is on node %d, which the client does not know", id, s.Node(id))
+		}
+	}
+}
+
 // slowStore is a Store whose writes hang.
 type slowStore struct {
 	memory
