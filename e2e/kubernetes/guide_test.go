@@ -15,7 +15,9 @@ import (
 var codeBlock = regexp.MustCompile("(?s)```\\w+\n(.*?) *```")
 
 // guideBlocks returns the code under a heading of the guide, with the application's variable and namespace.
-func (a *app) guideBlocks(heading string) []string { return a.pageBlocks("guides/kubernetes.md", heading) }
+func (a *app) guideBlocks(heading string) []string {
+	return a.pageBlocks("guides/kubernetes.md", heading)
+}
 
 // pageBlocks is like guideBlocks, for any page of the manual.
 func (a *app) pageBlocks(page, heading string) (blocks []string) {
