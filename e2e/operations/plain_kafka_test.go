@@ -68,7 +68,14 @@ func startPlainKafka(t *testing.T, version string, protocols ...string) *plainKa
 	}
 	k := &plainKafka{rig.OwnKafkaWith(t, lab.KafkaConfig{Version: version, Props: props}), map[string]string{}}
 	addr := k.kafka.Addrs()
+	admin := rig.NewAdmin(t, addr)
 	start := func(kind, topic, id, protocol string) {
+		// The clusters that users diagnose have long since created and loaded __consumer_offsets.
+		wait.NoError(t, func() error {
+			_, err := admin.FetchOffsets(rig.Context(t), id)
+			return err
+		})
+
 		k.kinds[id] = kind
 		rig.StartBackground(t, id, rig.PythonScript("troubled.py")(t, kind, addr, topic, id, protocol))
 	}

@@ -23,7 +23,10 @@ def consume(kind, bootstrap, topic, group, protocol):
 
     while True:
         record = consumer.poll(1)
-        if record is None or record.error():
+        if record is None:
+            continue
+        if record.error():
+            print(record.error(), file=sys.stderr)
             continue
         if record.offset() >= BAD_OFFSET and not survive(kind, consumer, record):
             consumer.close()
