@@ -233,7 +233,7 @@ func (s *system) startLoad() {
 	}
 }
 
-// watchUpstream tells the offset history which of a group's commits have reached Kafka.
+// watchUpstream records in the offset history which of a group's commits have reached Kafka.
 func (s *system) watchUpstream(ctx context.Context, upstream *kadm.Client, group string) {
 	for ; ctx.Err() == nil; sleep.For(ctx, 500*time.Millisecond) {
 		// This fails during some faults, and then returns no offsets.

@@ -253,7 +253,7 @@ func (l *login) addTo(sidecar *yaml.Node) {
 	}
 }
 
-// noteBorrowed tells the user what the sidecar shares with the application.
+// noteBorrowed adds a note on what the sidecar shares with the application.
 func (w *workload) noteBorrowed() {
 	var shared []string
 	for _, entry := range w.Login.env {

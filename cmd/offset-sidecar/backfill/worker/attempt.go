@@ -178,7 +178,7 @@ func (a *attempt) openSidecar(ctx context.Context, open Opener, log io.Writer) (
 	return nil
 }
 
-// prepareGroup gives the part's partitions their offsets, and pauses all others.
+// prepareGroup sets the offsets of the part's partitions, and pauses all others.
 func (a *attempt) prepareGroup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, MaxSilence)
 	defer cancel()

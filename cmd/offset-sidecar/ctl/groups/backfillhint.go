@@ -57,7 +57,7 @@ func skipsNamedRecord(c *subcommand.Invocation, partitions int) bool {
 	return c.Command.Name == "seek" && partitions == 1 && namesOffset
 }
 
-// warnOfBadRecord says that a saved file ends with the record that the seek has got past. It reports whether the file
+// warnOfBadRecord warns that a saved file ends with the record that the seek has got past. It reports whether the file
 // has anything else to backfill.
 func (s *savedSkips) warnOfBadRecord() (hasMore bool) {
 	c := s.invocation
