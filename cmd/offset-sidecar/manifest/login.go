@@ -218,7 +218,7 @@ func (w *workload) isEmptyAtStart(volume string) bool {
 func (w *workload) LoginSecret() string { return w.Shared + "-sidecars-login" }
 
 // LoginSecrets returns the Secrets that may have the login. A file in a later one wins. Versions up to 0.7.0 asked for
-// NAME-kafka, as many applications name their own Secret, so that name counts only where there is no other.
+// NAME-kafka. That Secret comes first, because it may be the application's own.
 func (w *workload) LoginSecrets() []string { return []string{w.Shared + "-kafka", w.LoginSecret()} }
 
 // MountPath returns where to mount one of the sidecar's own volumes: at /NAME, unless a borrowed mount is there.

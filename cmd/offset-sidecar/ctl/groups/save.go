@@ -222,7 +222,7 @@ func (s *savedSkips) widen(done []change) error {
 }
 
 // suggestsByKey reports whether the next step is a backfill by key. That needs a file that ends where the group stands
-// still, which a file without its bad record does not.
+// still. After a seek past a bad record, the user removes that record from the file, which then ends too early.
 func (s *savedSkips) suggestsByKey() bool {
 	if s == nil || s.file.Ranges.Count() == 0 {
 		return false
