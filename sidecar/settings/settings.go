@@ -282,9 +282,9 @@ var All = []Setting{
 			"import only imports them; off ignores them; passthrough leaves groups upstream until 'adopt'. " +
 			"A pattern sets the mode of matching groups: test-*=off",
 		set: func(c *Config, v string) error { return parseOffsetModes(&c.Mirror.Modes, v) }},
-	{Name: "require-import", Default: "false", IsBool: true, excludedFrom: []string{"dev"},
-		Usage: "if the upstream cluster denies access to a group that has no offsets in the sidecars, fail its clients " +
-			"with GROUP_AUTHORIZATION_FAILED; otherwise they start from auto.offset.reset and can skip records",
+	{Name: "require-import", Default: "true", IsBool: true, excludedFrom: []string{"dev"},
+		Usage: "refuse a group on which the sidecars lack the Read ACL; " +
+			"with false, it runs without its offsets in the upstream cluster, and can skip records",
 		set: func(c *Config, v string) error { return parseBool(&c.Mirror.RequireImport, v) }},
 	{Name: "direct-consumers", Default: "handover", Arg: "handover|reject", excludedFrom: []string{"dev"},
 		Usage: "what happens when a consumer joins one of the sidecars' groups directly on the brokers: " +
