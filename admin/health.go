@@ -69,8 +69,16 @@ type Probe struct {
 	CommandLine []string
 	// Metrics serves /metrics.
 	Metrics http.Handler
+	// Login is the value of /upstream. It is set only for a container's socket.
+	Login *UpstreamLogin
 	// Actions implements the POST routes.
 	Actions Actions
+}
+
+// UpstreamLogin is what a command needs to log in like the sidecar, if it can read the file. It holds no secret.
+type UpstreamLogin struct {
+	Seeds []string `json:"upstream"`
+	File  string   `json:"upstream_config"`
 }
 
 // Server runs the health server and the admin server.
@@ -162,6 +170,11 @@ func (s *Server) healthHandler() http.Handler {
 		}
 	})
 	mux.Handle("GET /metrics", s.probe.Metrics)
+	if s.probe.Login != nil {
+		mux.HandleFunc("GET /upstream", func(w http.ResponseWriter, _ *http.Request) {
+			_ = json.NewEncoder(w).Encode(s.probe.Login) // fails only if the client has left
+		})
+	}
 	mux.Handle("GET /{$}", indexHandler("/startup", "/readyz", "/livez", "/metrics"))
 	return mux
 }

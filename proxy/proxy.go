@@ -55,6 +55,8 @@ type Config struct {
 	Tracer          *tracing.Tracer // nil disables tracing
 	RecordLinks     bool            // link commit spans to the traces of fetched records; requires Tracer
 	CheckACLs       bool            // clients must log in, and have only their own upstream permissions (acls.go)
+	// GuardOffsetsTopic keeps the upstream's __consumer_offsets from clients that do not log in themselves (lentlogin.go).
+	GuardOffsetsTopic bool
 	// Filter limits the clients of a backfill worker, and requires that Topic is nil. Other sidecars have none.
 	Filter Filter
 	// View builds a report for a client (view.go). If it is nil, none is served.

@@ -100,6 +100,9 @@ func (c *conn) readRequest() error {
 	}
 	c.proxy.metrics.Request(h.APIKey)
 
+	if refused, err := c.guardOffsetsTopic(h, total); refused || err != nil {
+		return err
+	}
 	if c.proxy.config.Filter != nil {
 		if handled, err := c.filterRequest(h, total); handled || err != nil {
 			return err
@@ -149,7 +152,7 @@ func (c *conn) noteRequest(h wire.RequestHeader) {
 // readForUpstream waits for a free slot, and relays a request to a broker, except for any part that concerns the local
 // offsets topic.
 func (c *conn) readForUpstream(h wire.RequestHeader, r *route, total int) error {
-	if c.proxy.mayInvolveOffsetsTopic(h, total) {
+	if c.mayInvolveOffsetsTopic(h, total) {
 		handled, err := c.split(h, r, total)
 		if handled || err != nil {
 			return err

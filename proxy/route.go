@@ -321,15 +321,13 @@ func (r *route) keepsFrame() bool { return !r.pinnedToBroker || r.txn }
 
 // mayInvolveOffsetsTopic reports whether an upstream request must first be checked for the local __consumer_offsets
 // (topic.go).
-func (p *Proxy) mayInvolveOffsetsTopic(h wire.RequestHeader, size int) bool {
-	if p.config.Topic == nil || !topic.Concerns(h.APIKey) || size > wire.MaxDecoded {
+func (c *conn) mayInvolveOffsetsTopic(h wire.RequestHeader, size int) bool {
+	if c.proxy.config.Topic == nil || !topic.Concerns(h.APIKey) || size > wire.MaxDecoded {
 		return false
 	}
 
-	// Our commands use a special client id to read the upstream cluster's own topic of that name.
-	reads := h.APIKey == keyMetadata || topic.ReadsLog(h.APIKey)
-	readsUpstreamTopic := reads && h.ClientID != nil && *h.ClientID == api.KafkaHistoryClientID
-	return !readsUpstreamTopic
+	// Our commands may read the upstream cluster's own topic of that name, but not with the sidecar's login.
+	return !asksForUpstreamTopic(h) || c.borrowsLogin()
 }
 
 // routeForwarded returns the route of a request that another sidecar has forwarded.

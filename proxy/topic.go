@@ -59,6 +59,11 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 		return false, err
 	}
 
+	// A command that may not read the upstream's topic must not take ours for it.
+	if asksForUpstreamTopic(h) && topic.ReadsLog(h.APIKey) {
+		access.Denied = true
+	}
+
 	// The upstream will deny the request for its own topic of that name. Only reads of the log are denied locally,
 	// because a fetch may use a topic id that the upstream does not know.
 	if access.Denied && !topic.ReadsLog(h.APIKey) {

@@ -11,7 +11,7 @@ const CommandClientID = "offset-sidecar-cli"
 const StoredOffsetsClientID = "offset-sidecar-cli-stored"
 
 // KafkaHistoryClientID is the client id with which commands read Kafka's own __consumer_offsets through a sidecar, instead
-// of the sidecars' topic of that name. Older sidecars treat it like any other.
+// of the sidecars' topic of that name. The sidecar denies that to a client that would use the sidecar's login.
 const KafkaHistoryClientID = "offset-sidecar-cli-kafka-history"
 
 // SidecarClientIDPrefix starts the client id of a sidecar's upstream client, "offset-sidecar/CLUSTER@ADMIN", and so that

@@ -40,11 +40,13 @@ func (s *Sidecar) bindContainerSocket() error {
 	return nil
 }
 
-// serveContainerSocket serves health checks on the socket. It omits metrics, because --http may be off on purpose.
+// serveContainerSocket serves health checks on the socket, and tells commands in the container where the login is. It
+// omits metrics, because --http may be off on purpose.
 func (s *Sidecar) serveContainerSocket() error {
 	if s.containerListener != nil {
 		probe := s.probe()
 		probe.Metrics = http.NotFoundHandler()
+		probe.Login = &admin.UpstreamLogin{Seeds: s.config.Upstream.Seeds, File: s.config.Origins["upstream-config"].Value}
 		s.onClose(admin.Serve(s.containerListener, nil, probe, s.logger).Close)
 	}
 	return nil

@@ -235,6 +235,8 @@ func (s *Sidecar) openProxy() error {
 		Logger:           s.logger,
 		Tracer:           s.tracer,
 		RecordLinks:      s.config.Tracing.RecordLinks,
+
+		GuardOffsetsTopic: s.guardsOffsetsTopic(),
 	}, s.coordinator(), s.upstream, s.node().Local(), peers, s.metrics)
 	if err := s.proxy.Start(); err != nil {
 		if free := s.fallbackAddr("listen", c.Listen, err); free != "" {

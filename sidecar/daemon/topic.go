@@ -18,6 +18,13 @@ func (s *Sidecar) openTopic() error {
 	return nil
 }
 
+// guardsOffsetsTopic reports whether the sidecar has a login with which clients must not read the upstream's
+// __consumer_offsets. A backfill worker has no topic of its own, but nobody has asked it to share the upstream's.
+func (s *Sidecar) guardsOffsetsTopic() bool {
+	isShared := s.offsetsTopic == nil && s.config.Proxy.Filter == nil
+	return s.config.Upstream.Security.HasCredentials() && !isShared
+}
+
 // activeSidecar connects the topic to the coordinator and the proxy. Both are opened after the topic but before its
 // first request.
 type activeSidecar struct{ *Sidecar }

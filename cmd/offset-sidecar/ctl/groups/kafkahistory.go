@@ -122,17 +122,12 @@ func (k *kafkaClient) readKafkaHistory(
 			"check 'offset-sidecar status'")
 	}
 
-	// This client id makes a sidecar serve Kafka's offsets topic instead of its own.
-	client, err := k.WithClientID(api.KafkaHistoryClientID)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-
-	log, err := offsetslog.Open(ctx, client.Raw, q.group)
+	log, client, err := k.openKafkaHistory(ctx, c, q.group)
 	if err != nil {
 		return k.kafkaHistoryError(err)
 	}
+	defer client.Close()
+
 	log.Progress = c.Progress("records of " + phrase.Partition(group.OffsetsTopic, log.Partition) + " read")
 	if err := read(log); err != nil {
 		return k.kafkaHistoryError(err)
@@ -148,9 +143,55 @@ func (k *kafkaClient) readKafkaHistory(
 	return nil
 }
 
+// openKafkaHistory opens a group's partition of Kafka's own offsets topic. The caller closes the client.
+func (k *kafkaClient) openKafkaHistory(
+	ctx context.Context, c *subcommand.Invocation, id string,
+) (*offsetslog.Log, *remote.Kafka, error) {
+	// This client id makes a sidecar serve Kafka's offsets topic instead of its own.
+	client, err := k.WithClientID(api.KafkaHistoryClientID)
+	if err != nil {
+		return nil, nil, err
+	}
+	log, err := offsetslog.Open(ctx, client.Raw, id)
+	if err == nil {
+		return log, client, nil
+	}
+	client.Close()
+
+	if errors.Is(err, kerr.TopicAuthorizationFailed) && k.server.kind != plainBroker {
+		return k.openWithSidecarLogin(ctx, c, id)
+	}
+	return nil, nil, err
+}
+
+// openWithSidecarLogin is openKafkaHistory past the sidecar, which does not lend its login for that topic.
+func (k *kafkaClient) openWithSidecarLogin(
+	ctx context.Context, c *subcommand.Invocation, id string,
+) (log *offsetslog.Log, _ *remote.Kafka, _ error) {
+	direct, err := k.ConnectUpstream(ctx, c)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	// The login may read the whole topic, but only for the sake of the groups that it may use.
+	_, err = direct.CommittedOffsets(ctx, id)
+	if !errors.Is(err, kerr.GroupAuthorizationFailed) {
+		log, err = offsetslog.Open(ctx, direct.Raw, id)
+	}
+	if err != nil {
+		direct.Close()
+		return nil, nil, err
+	}
+	return log, direct, nil
+}
+
 // kafkaHistoryError wraps an error from reading Kafka's history, with the fix if one is known.
 func (k *kafkaClient) kafkaHistoryError(err error) error {
 	switch {
+	case errors.Is(err, remote.ErrNoSidecarLogin):
+		err = errors.New("access is denied, and a sidecar does not lend its login for that topic; " +
+			"run this command in the sidecar's container, or with its --upstream and --upstream-config in --config, " +
+			"or set --command-config to a login that has Read on the topic")
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
 		err = errors.New("access is denied; grant Read on that topic to the login in --command-config, " +
 			"or to the sidecar's login if you use none")

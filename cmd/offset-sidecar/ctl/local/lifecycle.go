@@ -106,7 +106,7 @@ func readinessCheck(c *subcommand.Invocation) (func(context.Context) error, erro
 		return checkHTTP, addrErr
 	}
 	return func(ctx context.Context) error {
-		err := checkReady(ctx, unixTransport(socket), "container")
+		err := checkReady(ctx, remote.UnixTransport(socket), "container")
 		if opErr := (*net.OpError)(nil); errors.As(err, &opErr) && opErr.Op == "dial" {
 			return checkHTTP(ctx) // no sidecar in this container; try one in the same network namespace
 		}
@@ -167,9 +167,3 @@ func handover(c *subcommand.Invocation) error {
 }
 
 // unixTransport returns a transport that sends every request to a Unix socket.
-func unixTransport(socket string) *http.Transport {
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", socket)
-	}
-	return &http.Transport{DisableKeepAlives: true, DialContext: dial}
-}
