@@ -44,7 +44,10 @@ type Survivor struct {
 // Inspect describes a data directory without changing it. The directory must not be in use.
 func Inspect(dir string) (Survivor, error) {
 	var found Survivor
-	err := withOfflineStore(dir, func(s *store.Store) (err error) {
+	if err := checkIsDataDir(dir); err != nil {
+		return found, err
+	}
+	err := store.Inspect(dir, func(s *store.Store) (err error) {
 		found, err = inspectStore(dir, s)
 		return err
 	})
@@ -57,7 +60,12 @@ func Inspect(dir string) (Survivor, error) {
 // On its next start the sidecar becomes leader, commits its whole log, and accepts new members. The cluster gets a new
 // ID (see nextClusterID), because old members may hold entries that were lost here: they are rejected until they start
 // empty.
+//
+// Only the user who owns the data may recover it.
 func Recover(dir string, agree func(Survivor) error) error {
+	if err := store.CheckOwner(dir); err != nil {
+		return err
+	}
 	return RecoverWithNote(dir, nil, nil, agree)
 }
 
@@ -100,12 +108,21 @@ func RecoverWithNote(dir string, note, details []byte, agree func(Survivor) erro
 	})
 }
 
+func checkIsDataDir(dir string) error {
+	_, err := os.Stat(filepath.Join(dir, store.FormatName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s is not a data directory: file %s is missing", dir, store.FormatName)
+	}
+	if err != nil {
+		return fmt.Errorf("data directory %s cannot be read: %w", dir, err)
+	}
+	return nil
+}
+
 // withOfflineStore opens the store in an existing data directory, without starting raft, and calls use.
 func withOfflineStore(dir string, use func(*store.Store) error) error {
-	if _, err := os.Stat(filepath.Join(dir, store.FormatName)); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s is not a data directory: file %s is missing", dir, store.FormatName)
-	} else if err != nil {
-		return fmt.Errorf("data directory %s cannot be read: %w", dir, err)
+	if err := checkIsDataDir(dir); err != nil {
+		return err
 	}
 	s, err := store.Open(store.Options{Dir: dir, Fsync: true, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {

@@ -40,6 +40,9 @@ const (
 	maxQuarantines   = 3
 )
 
+// contentNames are the files and directories that hold a store's state.
+var contentNames = []string{databaseName, journalName, watermarkName, incomingSnapshotName, FormatName}
+
 // dataDir manages the files around the database: the lock, FORMAT, the watermark, the ballast and an incoming snapshot.
 type dataDir struct {
 	root      string
@@ -61,6 +64,10 @@ func openDataDir(opt Options, log *slog.Logger) (*dataDir, error) {
 		return nil, fmt.Errorf("data directory %s cannot be created: %w; choose another data directory", opt.Dir, err)
 	}
 	f := &dataDir{root: opt.Dir, log: log, guard: newSpaceGuard(opt, log)}
+	if err := checkFilesWritable(opt.Dir); err != nil {
+		return nil, err
+	}
+
 	// Check the format first, because a newer version may lock its directory differently.
 	var damaged *DamagedError
 	if err := f.checkFormat(); err != nil && !errors.As(err, &damaged) {
@@ -73,11 +80,9 @@ func openDataDir(opt Options, log *slog.Logger) (*dataDir, error) {
 		}
 		return nil, fmt.Errorf("data directory %s cannot be locked: %w", opt.Dir, err)
 	}
-	if err := lockFile(lock); err != nil {
-		holder := make([]byte, 20)
-		n, _ := lock.ReadAt(holder, 0)
+	if err := takeLock(opt.Dir, lock); err != nil {
 		lock.Close()
-		return nil, &LockedError{Dir: opt.Dir, Holder: string(bytes.TrimSpace(holder[:n]))}
+		return nil, err
 	}
 	f.lock = lock
 	pid := []byte(strconv.Itoa(os.Getpid()) + "\n")
@@ -85,6 +90,16 @@ func openDataDir(opt Options, log *slog.Logger) (*dataDir, error) {
 		log.Debug("failed to write the process ID to the lock file", "err", err)
 	}
 	return f, nil
+}
+
+// takeLock locks the lock file of dir, or returns a LockedError.
+func takeLock(dir string, lock *os.File) error {
+	if lockFile(lock) == nil {
+		return nil
+	}
+	holder := make([]byte, 20)
+	n, _ := lock.ReadAt(holder, 0)
+	return &LockedError{Dir: dir, Holder: string(bytes.TrimSpace(holder[:n]))}
 }
 
 func writeAtStart(f *os.File, b []byte) error {
@@ -192,6 +207,11 @@ func (f *dataDir) prepare() error {
 	f.watermark = mark
 	_, dbErr := os.Stat(f.databasePath())
 	_, formatErr := os.Stat(f.path(FormatName))
+	for _, err := range []error{dbErr, formatErr} {
+		if isEnvironmentError(err) {
+			return fmt.Errorf("data directory %s cannot be read: %w", f.root, err)
+		}
+	}
 	if formatErr == nil {
 		if dbErr != nil && mark.index > 0 {
 			return &DamagedError{Dir: f.root, Err: dbErr,

@@ -42,7 +42,7 @@
 // acknowledged write. A crash, or a power loss with Fsync, loses nothing. If acknowledged data is missing, Open returns
 // a [DamagedError] that names the file and the possible fixes. It does not start empty, because on a single voter that
 // would be silent data loss. A node whose peers have the data can set Options.Quarantine to quarantine the damaged
-// files and start as a new node.
+// files and start as a new node. Only these checks prove damage. Any other failure to open leaves the files in place.
 //
 // A failed write leaves the state on disk unknown, so it is fatal, as is a StoreLogs call that fails after its first
 // transaction. Options.OnFatal is called, and all later writes fail.

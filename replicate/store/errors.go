@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"syscall"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
@@ -61,22 +62,29 @@ func (s *Store) damaged(reason string) error {
 	return &DamagedError{Dir: s.opt.Dir, Reason: reason}
 }
 
-// openError classifies an error from opening badger, and adds the directory and a fix.
+// openError adds the directory and a fix to an error from opening badger. That is never a DamagedError: checkDatabase
+// has found the files intact.
 func (s *Store) openError(err error) error {
-	for e := err; e != nil; e = errors.Unwrap(e) {
-		if isUnwritable(e) {
-			return unwritableError(s.opt.Dir, err)
-		}
-	}
-	if badgerdb.IsLocked(err) {
+	switch {
+	case s.dir == nil:
+		return fmt.Errorf("open store: %w", err)
+	case isUnwritable(err):
+		return unwritableError(s.opt.Dir, err)
+	case badgerdb.IsLocked(err):
 		return &LockedError{Dir: s.opt.Dir}
 	}
-	// Badger reports I/O errors as PathError. Any other error means a bad manifest, table or log.
-	var path *fs.PathError
-	if s.dir != nil && (!errors.As(err, &path) || errors.Is(err, fs.ErrNotExist)) {
-		return &DamagedError{Dir: s.opt.Dir, Reason: "the database cannot be opened", Err: err}
+
+	// Badger flattens most errors to text, so the cause must be found again.
+	if cause := CheckFileSystem(s.opt.Dir); cause != nil {
+		return cause
 	}
-	return fmt.Errorf("open store in %s: %w", s.opt.Dir, err)
+	return fmt.Errorf("open the database in %s: %w; its files passed their checks, and nothing was moved or deleted. "+
+		"Check the disk and the limits on memory and open files, or choose another data directory", s.opt.Dir, err)
+}
+
+// isEnvironmentError reports whether a system call has failed, which says nothing about the data unless a file is missing.
+func isEnvironmentError(err error) bool {
+	return errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist)
 }
 
 func isUnwritable(err error) bool {
@@ -85,5 +93,5 @@ func isUnwritable(err error) bool {
 
 func unwritableError(dir string, err error) error {
 	return fmt.Errorf("data directory %s cannot be written by user %d: %w; "+
-		"make it writable, or choose another data directory", dir, os.Getuid(), err)
+		"make it and its files writable (chown -R %[2]d %[1]s), or choose another data directory", dir, os.Getuid(), err)
 }

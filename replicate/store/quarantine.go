@@ -52,7 +52,7 @@ func (f *dataDir) quarantine(now time.Time) (string, error) {
 	if err := os.Mkdir(destination, 0o700); err != nil {
 		return "", err
 	}
-	for _, name := range []string{databaseName, journalName, watermarkName, incomingSnapshotName, FormatName} {
+	for _, name := range contentNames {
 		err := os.Rename(f.path(name), filepath.Join(destination, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err

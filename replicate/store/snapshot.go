@@ -593,12 +593,11 @@ func (s *Store) resumeRestore() error {
 	}
 	f, err := os.Open(s.dir.path(incomingSnapshotName))
 	if err != nil {
-		return &DamagedError{Dir: s.opt.Dir, Err: err,
-			Reason: "a snapshot was only partly restored, and its file cannot be opened"}
+		return s.resumeError("a snapshot was only partly restored, and its file cannot be opened", err)
 	}
 	defer f.Close()
 	if _, err := readFrame(f); err != nil {
-		return &DamagedError{Dir: s.opt.Dir, Reason: "a snapshot was only partly restored", Err: err}
+		return s.resumeError("a snapshot was only partly restored", err)
 	}
 	if err := s.raftLog.load(); err != nil {
 		return err
@@ -608,8 +607,16 @@ func (s *Store) resumeRestore() error {
 		return err
 	}
 	if err != nil {
-		return &DamagedError{Dir: s.opt.Dir, Reason: "a snapshot was only partly restored", Err: err}
+		return s.resumeError("a snapshot was only partly restored", err)
 	}
 	s.dropIncoming()
 	return nil
+}
+
+// resumeError returns a DamagedError only if the snapshot's file is missing or invalid, and not if the disk has failed.
+func (s *Store) resumeError(reason string, err error) error {
+	if isEnvironmentError(err) || s.Err() != nil {
+		return fmt.Errorf("data directory %s: %s: %w; check the disk, and start again", s.opt.Dir, reason, err)
+	}
+	return &DamagedError{Dir: s.opt.Dir, Reason: reason, Err: err}
 }

@@ -411,6 +411,14 @@ func (d *doctor) checkDisk() {
 			"%s is not writable: %v", existing, err)
 		return
 	}
+	check := store.CheckFileSystem
+	if existing == dir {
+		check = store.CheckUsable
+	}
+	if err := check(existing); err != nil {
+		d.fail("disk", "", "%v", err)
+		return
+	}
 	free, total, err := store.Space(existing)
 	floor := store.Floor(settings.MinFreeBytes, total) + store.FullMargin
 	switch text := fmt.Sprintf("%s is writable, %d MiB free", dir, free>>20); {
