@@ -42,6 +42,7 @@ type bootstrapper struct {
 	members        func() []gossip.Member
 	isJoinPending  func() bool   // reports whether the first attempt to join is still running; may be nil
 	joinError      func() string // returns why joining failed, or ""; may be nil
+	otherNamespace func() string // returns gossip.JoinResult.OtherNamespaceError; may be nil
 	membersChanged func() <-chan struct{}
 	queryPeer      func(ctx context.Context, node string) (nodeInfo, error)
 	// createCluster turns the store into a single-voter cluster. It calls agreed once our queries carry the new cluster
@@ -155,6 +156,8 @@ func (b *bootstrapper) attemptBootstrap(ctx context.Context, discoveryDone bool)
 	switch {
 	case b.isCreating():
 		return b.createCluster(noAgreementNeeded) // already created, but not yet started
+	case b.otherNamespace != nil && b.otherNamespace() != "":
+		return false, b.otherNamespace(), nil
 	case b.expectedNodes > 0:
 		return b.bootstrapByCount(ctx, others, discoveryDone)
 	case len(others) == 0:

@@ -125,12 +125,13 @@ type (
 
 // Outcomes of an attempt to join. Package gossip describes them.
 const (
-	JoinPending    = gossip.Pending
-	JoinSucceeded  = gossip.Joined
-	JoinUnresolved = gossip.Unresolved
-	JoinRefused    = gossip.Refused
-	JoinNoResponse = gossip.NoResponse
-	JoinRejected   = gossip.Rejected
+	JoinPending        = gossip.Pending
+	JoinSucceeded      = gossip.Joined
+	JoinUnresolved     = gossip.Unresolved
+	JoinRefused        = gossip.Refused
+	JoinNoResponse     = gossip.NoResponse
+	JoinRejected       = gossip.Rejected
+	JoinOtherNamespace = gossip.OtherNamespace
 )
 
 // LastJoin returns the result of the last attempt to reach the --join addresses.

@@ -120,9 +120,10 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		node: string(n.id), hasSeeds: len(c.Join) > 0, expectedNodes: c.BootstrapExpect,
 		wasMember: m.clusterID != (uuid.UUID{}) || n.store.Quarantined(), removed: removed,
 		members: m.gossip.Members, joinError: m.gossip.JoinError, membersChanged: m.gossip.Changed,
-		isJoinPending: func() bool { return m.gossip.LastJoin().Outcome == JoinPending },
-		queryPeer:     m.status.query,
-		createCluster: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
+		isJoinPending:  func() bool { return m.gossip.LastJoin().Outcome == JoinPending },
+		otherNamespace: func() string { return m.gossip.LastJoin().OtherNamespaceError() },
+		queryPeer:      m.status.query,
+		createCluster:  m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
 		log: n.log, timing: defaultBootstrapTiming,
 	}
 	bootstrapNode, err := n.store.Local().Get(bootstrapNodeKey)

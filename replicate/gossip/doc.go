@@ -18,8 +18,9 @@
 //
 // # Security
 //
-// Traffic with a different cluster name or an unknown key is dropped, and so are members with a different cluster ID.
-// Keys can be rotated without a restart. Without a key, only loopback addresses are allowed, unless
+// Traffic with a different cluster name or an unknown key is dropped, and so are members with a different cluster ID,
+// or of another namespace (namespace.go). Keys can be rotated without a restart.
+// Without a key, only loopback addresses are allowed, unless
 // Config.AllowPlaintext is set.
 //
 // # Goroutines

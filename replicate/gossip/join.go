@@ -18,12 +18,13 @@ type JoinOutcome uint8
 
 // Outcomes of an attempt to join.
 const (
-	Pending    JoinOutcome = iota // the first attempt has not finished
-	Joined                        // no address failed, or there is none but our own
-	Unresolved                    // no name in Config.Join resolves
-	Refused                       // nothing listens at an address
-	NoResponse                    // a connection timed out, or has no route
-	Rejected                      // a peer has a different key or cluster name
+	Pending        JoinOutcome = iota // the first attempt has not finished
+	Joined                            // no address failed, or there is none but our own
+	Unresolved                        // no name in Config.Join resolves
+	Refused                           // nothing listens at an address
+	NoResponse                        // a connection timed out, or has no route
+	Rejected                          // a peer has a different key or cluster name
+	OtherNamespace                    // an address in Config.Join leads to sidecars of another namespace
 )
 
 // maxJoinErrors limits JoinResult.Errors, because a name may resolve to hundreds of addresses.
@@ -119,6 +120,7 @@ func (g *Pool) joinOnce() {
 	ctx, cancel := context.WithTimeout(g.port.ctx, 2*streamTimeout)
 	defer cancel()
 	unresolved, outcome := len(problems) > 0 && len(problems) == len(g.config.Join), Joined
+	configured := slices.Clone(addresses)
 	if alone, _ := g.connectivity(); alone && g.config.LoadAddresses != nil {
 		addresses = append(addresses, g.config.LoadAddresses()...)
 	}
@@ -136,6 +138,10 @@ func (g *Pool) joinOnce() {
 				return
 			}
 			if err := g.Join(address); err != nil {
+				// A saved address may be another application's by now.
+				if outcomeOf(err) == OtherNamespace && !slices.Contains(configured, address) {
+					return
+				}
 				mu.Lock()
 				problems = append(problems, strings.TrimPrefix(lastLine(err), "failed to join "))
 				outcome = max(outcome, outcomeOf(err))
@@ -157,6 +163,8 @@ func (g *Pool) joinOnce() {
 // outcomeOf classifies an error of Join, which memberlist has flattened to text.
 func outcomeOf(err error) JoinOutcome {
 	switch text := err.Error(); {
+	case strings.Contains(text, errOtherNamespace.Error()):
+		return OtherNamespace
 	case strings.Contains(text, "connection refused"):
 		return Refused
 	case strings.Contains(text, "dial tcp"), strings.Contains(text, "i/o timeout"):
@@ -226,6 +234,15 @@ func (g *Pool) seeds(ctx context.Context) (addresses, problems []string) {
 		}
 	}
 	return addresses, problems
+}
+
+// OtherNamespaceError returns why a sidecar must not create a cluster, or "". Its --join names the sidecars that it was
+// meant to join, so it would create a second one for their application.
+func (r JoinResult) OtherNamespaceError() string {
+	if r.Outcome != OtherNamespace {
+		return ""
+	}
+	return "--join leads to another namespace (" + r.Errors + "); " + NamespaceHint
 }
 
 // JoinError returns why the last join attempt failed, or "" if it did not.

@@ -32,9 +32,9 @@ type Pool struct {
 	serf        *serf.Serf
 	port        *port
 	view        atomic.Pointer[memberView]
-	clusterID   atomic.Pointer[string] // our own; "" while unknown
-	brokenConns atomic.Uint64          // connections that timed out or were closed early
-	rejections  atomic.Uint64          // counted by reject
+	identity    atomic.Pointer[identity]
+	brokenConns atomic.Uint64 // connections that timed out or were closed early
+	rejections  atomic.Uint64 // counted by reject
 	lastJoin    atomic.Pointer[JoinResult]
 	outsiders   outsiders
 
@@ -49,6 +49,9 @@ type Pool struct {
 	workers          sync.WaitGroup
 	closeOnce        sync.Once
 }
+
+// identity is what this node's tags say about its cluster. A field is "" while it is unknown.
+type identity struct{ clusterID, namespace string }
 
 const (
 	maxSavedAddresses  = 32 // gossip addresses saved for the next start
@@ -70,7 +73,7 @@ func Open(c Config) (*Pool, error) {
 	}
 	g.sentTags = g.allTags(c.Tags)
 	g.lastJoin.Store(&JoinResult{})
-	g.noteClusterID(c.Tags)
+	g.noteIdentity(c.Tags)
 	g.view.Store(&memberView{changed: make(chan struct{})})
 	config, err := g.serfConfig()
 	if err != nil {
@@ -376,7 +379,7 @@ func (g *Pool) SetTags(tags map[string]string) error {
 	if maps.Equal(all, g.sentTags) || g.closed() {
 		return nil
 	}
-	g.noteClusterID(tags)
+	g.noteIdentity(tags)
 	g.sentTags = nil // until these are known to be sent, treat any tags as a change
 	result := make(chan error, 1)
 	go func() { result <- g.broadcastTags(all) }()
@@ -443,9 +446,8 @@ func encodedSize(tags map[string]string) int {
 	return size
 }
 
-func (g *Pool) noteClusterID(tags map[string]string) {
-	id := tags[TagClusterID]
-	g.clusterID.Store(&id)
+func (g *Pool) noteIdentity(tags map[string]string) {
+	g.identity.Store(&identity{clusterID: tags[TagClusterID], namespace: namespaceOf(tags)})
 	select { // the result of isOtherCluster may have changed
 	case g.viewStale <- struct{}{}:
 	default:
@@ -454,7 +456,7 @@ func (g *Pool) noteClusterID(tags map[string]string) {
 
 // isOtherCluster reports whether tags carry a cluster ID that differs from ours.
 func (g *Pool) isOtherCluster(tags map[string]string) bool {
-	ours, theirs := *g.clusterID.Load(), tags[TagClusterID]
+	ours, theirs := g.identity.Load().clusterID, tags[TagClusterID]
 	return ours != "" && theirs != "" && ours != theirs
 }
 

@@ -15,9 +15,12 @@ type mergeDelegate struct{ pool *Pool }
 
 var errOtherCluster = errors.New("different cluster ID")
 
-// NotifyMerge is called once with the whole list of a push/pull, and then for each member. Only single members are
-// checked, so that one bad entry does not reject the rest. memberlist holds its lock during the call.
+// NotifyMerge is called once with the whole list of a push/pull, and then for each member. One bad entry does not reject
+// the rest. memberlist holds its lock during the call.
 func (m mergeDelegate) NotifyMerge(members []*serf.Member) error {
+	if err := m.pool.checkNamespace(members); err != nil {
+		return err
+	}
 	if len(members) != 1 {
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
@@ -128,6 +129,8 @@ func (j joinState) discoveryProblem() *joinProblem {
 			cause: "no sidecar listens at the --join addresses", detail: detail,
 			hint: "if this lasts, check the port in --join, and that no NetworkPolicy rejects connections to it",
 		}
+	case replicate.JoinOtherNamespace:
+		return &joinProblem{cause: "--join leads to another namespace", detail: detail, hint: gossip.NamespaceHint}
 	case replicate.JoinRejected:
 		return &joinProblem{
 			cause: "the peers reject this sidecar", detail: detail,

@@ -142,8 +142,12 @@ func (l *Local) Lease(ctx context.Context) Lease {
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
 
-	// A newcomer would otherwise find its scoped lease free, and bootstrap beside its own unscoped cluster.
+	// A newcomer would otherwise find its scoped lease free, and bootstrap beside its own cluster, which has no scope
+	// or another.
 	if l.isScopedNewcomer() {
+		if why := l.LastJoin().OtherNamespaceError(); why != "" {
+			return Lease{HeldBy: why}
+		}
 		if holder := l.unscopedHolder(ctx); holder != "" {
 			return Lease{HeldBy: holder}
 		}
