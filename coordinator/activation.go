@@ -57,6 +57,8 @@ type activation struct {
 	// When the last barrier started, when the last successful one started, and when to retry a failed one.
 	barrierStart, confirmedAt, barrierRetryAt time.Time
 
+	pausedStarts pausedStarts
+
 	parked []*parkedReply // all parked replies, by deadline; answered ones are dropped on reaching the front
 }
 

@@ -526,6 +526,7 @@ func (c *Coordinator) handleTimer() {
 	if c.diskIsFull(now) || c.backlogFull() || !c.Status().Active { // do not expire members whose requests are held up
 		return
 	}
+	c.startPausedPartitions(now)
 	deadline := c.state.Deadline()
 	if deadline.IsZero() || deadline.After(now) {
 		return

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"maps"
 	"regexp"
 	"strings"
 	"testing"
@@ -10,6 +11,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -29,22 +32,55 @@ func TestPauseSkipsNoRecordInPartitionsWithoutAnOffset(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
 		g := startQuietGroup(t, cluster, protocol)
 		pod := cluster.Pods[0]
-		pause := pod.Command("groups", "pause", g.name, "--execute")
-		pause.AwaitCleanExit(t)
+		pod.Output("groups", "pause", g.name, "--execute")
 		g.produce(allAt(10))
+		cluster.FailOver()
 
-		// The first seek of the warning goes to where the log ended before the pause.
-		printed := pause.Stdout.String() + pause.Stderr.String()
-		_, warning, _ := strings.Cut(printed, "will skip")
-		seek := regexp.MustCompile(`groups seek .*`).FindString(warning)
+		resume := pod.Command("groups", "resume", g.name, "--execute")
+		if code := resume.Wait(t); code != exit.Partial {
+			t.Fatalf("the resume has exited with %d, want %d", code, exit.Partial)
+		}
+		g.expectFirstRecords(pod, groupOffsets{committedPartition: 1, longPartition: -1})
+
+		// The first seek goes to where the log ended before the pause.
+		seek := regexp.MustCompile(`groups seek .*`).FindString(resume.Stderr.String())
 		if !strings.Contains(seek, g.selection(longPartition)) {
-			t.Fatalf("want a warning with a seek for partition %d, got\n%s", longPartition, printed)
+			t.Fatalf("want a seek for partition %d, got\n%s", longPartition, resume.Stderr.String())
 		}
 		pod.Output(strings.Fields(seek)...)
+		if got := g.firstRecordsWithin(pod, time.Minute)[longPartition]; got != oldRecords[longPartition] {
+			t.Errorf("partition %d starts at %d, want %d", longPartition, got, oldRecords[longPartition])
+		}
+	})
+}
 
+// Nobody is there to see a message when a pause ends by itself.
+func TestTimedPauseSkipsNoRecord(t *testing.T) {
+	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
+		g := startQuietGroup(t, cluster, protocol)
+		pod := cluster.Pods[0]
+		pod.Output("groups", "pause", g.name, "--until", "1m", "--execute")
+		g.produce(allAt(10))
+
+		added := int32(len(oldRecords))
+		if _, err := kadm.NewClient(g.producer).CreatePartitions(t.Context(), 1, g.name); err != nil {
+			t.Fatal(err)
+		}
+		producer := cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		if err := producer.ProduceSync(t.Context(), &kgo.Record{Topic: g.name, Partition: added}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
 		cluster.FailOver()
-		pod.Output("groups", "resume", g.name, "--execute")
-		g.expectFirstRecords(pod, groupOffsets{committedPartition: 1, longPartition: oldRecords[longPartition]})
+		g.members[pod].ForceMetadataRefresh()
+
+		first := g.firstRecordsWithin(pod, 2*time.Minute)
+		want := map[int32]int64{committedPartition: 1, emptyPartition: 0, shortPartition: 0, 4: 0, 5: 0, added: 0}
+		if !maps.Equal(first, want) {
+			t.Errorf("the partitions start at %v, want %v", first, want)
+		}
+		if out := pod.Output("groups", "describe", g.name); !strings.Contains(out, "until it has an offset") {
+			t.Errorf("describe does not show that partition %d is still paused:\n%s", longPartition, out)
+		}
 	})
 }
 
@@ -108,6 +144,19 @@ func (g quietGroup) poll(member *kgo.Client) []*kgo.Record {
 	ctx, cancel := context.WithTimeout(g.t.Context(), wait.Timeout)
 	defer cancel()
 	return member.PollFetches(ctx).Records()
+}
+
+// firstRecordsWithin polls the member in a pod for a while, and returns the first offset that it gets in each partition.
+func (g quietGroup) firstRecordsWithin(pod *sidecartest.Pod, period time.Duration) map[int32]int64 {
+	first := map[int32]int64{}
+	for deadline := time.Now().Add(period); time.Now().Before(deadline); {
+		for _, r := range g.poll(g.members[pod]) {
+			if _, isRead := first[r.Partition]; !isRead {
+				first[r.Partition] = r.Offset
+			}
+		}
+	}
+	return first
 }
 
 // expectFirstRecords checks the offset of the next record that the member in a pod gets in each partition, with

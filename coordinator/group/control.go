@@ -23,6 +23,9 @@ const (
 // Control is the state of a group's pauses and seeks. It is the value of the control record.
 type Control struct {
 	Pauses Pauses `json:"pauses,omitempty"`
+	// Uncommitted has the partition count of each topic in which a paused partition has no offset. It outlasts the
+	// members and a failover, after which neither the subscription nor the topics may be known.
+	Uncommitted map[string]int32 `json:"uncommitted,omitempty"`
 	// KeepsOut means that the pause has removed all members. See [quirks.Framework.ChecksAssignment].
 	KeepsOut bool   `json:"streams,omitempty"`
 	Seeks    []Seek `json:"seeks,omitempty"` // at most one per partition
@@ -236,6 +239,9 @@ func (c *control) scheduleTick(s *State) {
 		if !pause.Until.IsZero() {
 			wait = min(wait, pause.Until.Sub(s.now))
 		}
+		if pause.IsHold {
+			wait = min(wait, holdTick)
+		}
 	}
 	s.timers.arm(&c.timer, s.now, wait)
 }
@@ -248,6 +254,7 @@ func (c *control) describe() *Control {
 
 	// Only the seeks are changed in place. The other lists are replaced or appended to, so they can be shared.
 	snapshot := c.Control
+	snapshot.Uncommitted = nil
 	snapshot.Seeks = slices.Clone(c.Seeks)
 
 	for i := range c.Seeks {

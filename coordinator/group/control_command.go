@@ -190,8 +190,13 @@ func (c *control) planSeek(s *State, cmd *Command, topics Topics) (Control, *Pro
 }
 
 func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) {
-	planned := c.Control
-	planned.Pauses = c.Pauses.With(cmd, s.now)
+	planned, fits := c.withPauses(s, c.Pauses.WithoutHolds().With(cmd, s.now))
+	if !fits {
+		return Control{}, &Problem{
+			Cause: "too many single partitions would stay paused, because the group has no offset in them",
+			Hint:  "give them one with 'offset-sidecar groups seek' first; 'offset-sidecar groups describe' lists them",
+		}
+	}
 
 	// Once its members are kept out, nothing shows what the group needs. So the record remembers it until the last resume.
 	needsWholePause := c.KeepsOut || checksAssignment(c.group.machine())

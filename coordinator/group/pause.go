@@ -2,14 +2,16 @@ package group
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
-// A pause withholds partitions until they are resumed or its time is up. pause_rules.go decides which ones. The
-// assignors know nothing of pauses or seeks: the withheld partitions are filtered out of what they have assigned.
+// A pause withholds partitions until they are resumed or its time is up. pause_rules.go decides which ones, and
+// pause_hold.go which stay paused for lack of an offset. The assignors know nothing of pauses or seeks: the withheld
+// partitions are filtered out of what they have assigned.
 
 // storeStarts gives each paused partition its start, unless it has an offset. Without a subscriber there is no position
 // to lose, and the offset would look like the commit of an assign() consumer (hasOutsideCommit).
@@ -23,12 +25,30 @@ func (c *control) storeStarts(e Editor, starts []Target, pauses Pauses, topics T
 	}
 }
 
-// endPauses resumes the partitions whose pause has reached its time limit.
+// endPauses resumes the partitions whose pause has reached its time limit, and the held ones that have got an offset.
 func (c *control) endPauses(s *State) {
-	if c.Pauses.anyHasEnded(s.now) {
+	if len(c.Pauses) == 0 {
+		return
+	}
+
+	planned, fits := c.withPauses(s, c.Pauses.WithoutHolds().withoutEnded(s.now))
+	switch {
+	case !fits:
+		// Too many partitions would be held, so everything stays paused until an operator resumes it.
+		planned.Pauses = c.Pauses.withoutPassedLimits(s.now)
+		planned.Uncommitted = c.Uncommitted
+	case c.Pauses.anyHasEnded(s.now):
 		s.addAutomaticResume(c.group.id, c.Pauses)
-		c.Pauses = c.Pauses.withoutEnded(s.now)
+	}
+
+	if !slices.Equal(planned.Pauses, c.Pauses) {
+		c.Pauses = planned.Pauses
+		c.KeepsOut = planned.KeepsOut
 		c.requestReassignment()
+		c.markChanged(s)
+	}
+	if !maps.Equal(planned.Uncommitted, c.Uncommitted) {
+		c.Uncommitted = planned.Uncommitted
 		c.markChanged(s)
 	}
 }
@@ -115,7 +135,7 @@ func (s *State) ExportPauses(id string) string {
 	}
 
 	// As in encodeJSON, Marshal cannot fail.
-	text, _ := json.Marshal(Control{Pauses: c.Pauses, KeepsOut: c.KeepsOut})
+	text, _ := json.Marshal(Control{Pauses: c.Pauses, KeepsOut: c.KeepsOut, Uncommitted: c.Uncommitted})
 	return string(text)
 }
 
@@ -131,7 +151,12 @@ func (e Editor) ImportPauses(id, exported string) bool {
 	if err := json.Unmarshal([]byte(exported), &imported); err != nil {
 		return false
 	}
-	pauses := imported.Pauses.withoutEnded(s.now)
+
+	// A pause that has ended meanwhile may have to leave holds behind, which endPauses decides.
+	pauses := imported.Pauses
+	if len(imported.Uncommitted) == 0 {
+		pauses = pauses.withoutEnded(s.now)
+	}
 	if len(pauses) == 0 {
 		return false
 	}
@@ -152,6 +177,9 @@ func (e Editor) ImportPauses(id, exported string) bool {
 	merged := c.Control
 	merged.Pauses = pauses
 	merged.KeepsOut = c.KeepsOut || imported.KeepsOut
+	merged.Uncommitted = map[string]int32{}
+	maps.Copy(merged.Uncommitted, c.Uncommitted)
+	maps.Copy(merged.Uncommitted, imported.Uncommitted)
 	c.install(s, merged)
 	c.requestReassignment()
 

@@ -13,6 +13,8 @@ type Pause struct {
 	Since     time.Time `json:"since"`
 	Until     time.Time `json:"until,omitzero"`
 	Resumed   bool      `json:"resumed,omitempty"` // the rule exempts its target from an older, wider pause
+	// IsHold is set if the pause has ended, but the target has no offset yet. See pause_hold.go.
+	IsHold bool `json:"awaits_offset,omitempty"`
 }
 
 // target returns the group, topic or partition that the rule names.
@@ -103,6 +105,17 @@ func (all Pauses) withoutEnded(now time.Time) Pauses {
 			rule.Resumed = true
 		}
 		rules = rules.add(rule)
+	}
+	return rules
+}
+
+// withoutPassedLimits returns the rules with each pause that should have ended turned into one without a time limit.
+func (all Pauses) withoutPassedLimits(now time.Time) Pauses {
+	rules := slices.Clone(all)
+	for i := range rules {
+		if rules[i].hasEnded(now) {
+			rules[i].Until = time.Time{}
+		}
 	}
 	return rules
 }

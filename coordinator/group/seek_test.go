@@ -300,7 +300,13 @@ func (s *scriptRunner) showControl(out *strings.Builder, id string) {
 		return
 	}
 	for _, p := range c.Pauses {
-		fmt.Fprintf(out, "%s %q/%d\n", map[bool]string{false: "paused", true: "except"}[p.Resumed], p.Topic, p.Partition)
+		kind := "paused"
+		if p.Resumed {
+			kind = "except"
+		} else if p.IsHold {
+			kind = "held"
+		}
+		fmt.Fprintf(out, "%s %q/%d\n", kind, p.Topic, p.Partition)
 	}
 	for _, seek := range c.Seeks {
 		o, _ := s.state.Offset(id, seek.partition(), s.topics)

@@ -56,6 +56,9 @@ func (r *Report) DescribePauses() (lines []string) {
 
 		line := phrase.ShortList(names, ", ") + " at " + phrase.ExactTime(rule.Since)
 		author := group.AuthorOf(rule, r.Events)
+		if rule.IsHold {
+			line += ", until it has an offset"
+		}
 		if author.User != "" {
 			line += " by " + author.User
 		}
@@ -70,27 +73,36 @@ func (r *Report) DescribePauses() (lines []string) {
 
 // continuesCommand reports whether one command has made rule i and the next.
 func continuesCommand(pauses group.Pauses, i int) bool {
-	return i+1 < len(pauses) && pauses[i+1].Since.Equal(pauses[i].Since) && pauses[i+1].Resumed == pauses[i].Resumed
+	if i+1 == len(pauses) {
+		return false
+	}
+	rule, next := pauses[i], pauses[i+1]
+	return next.Since.Equal(rule.Since) && next.Resumed == rule.Resumed && next.IsHold == rule.IsHold
 }
 
-// SkipWarning says what can happen in paused partitions that have no offset.
-func SkipWarning(partitions string) string {
-	return "the group has no offset in " + partitions +
-		", so a consumer with auto.offset.reset=latest will skip what arrives during the pause"
+// HoldReason says why paused partitions without an offset are not resumed.
+func HoldReason(partitions string) string {
+	return "without an offset, a consumer with auto.offset.reset=latest would skip what has arrived during the pause, " +
+		"so the sidecars do not resume " + partitions + " until the group has one there"
 }
 
-// PauseWarning returns the SkipWarning for the group's paused partitions, and the fix. It is "" if all have an offset.
+// PauseWarning returns the HoldReason for the group's paused partitions, and the fix. It is "" if all have an offset.
 func (r *Report) PauseWarning() string {
 	var names []string
+	for _, rule := range r.control().Pauses {
+		if rule.IsHold {
+			names = append(names, TargetName(rule.Topic, rule.Partition))
+		}
+	}
 	for i, o := range r.Offsets {
-		if o.Offset < 0 && r.pauseOf(&r.Offsets[i]) != nil {
+		if rule := r.pauseOf(&r.Offsets[i]); o.Offset < 0 && rule != nil && !rule.IsHold {
 			names = append(names, phrase.Partition(o.Topic, o.Partition))
 		}
 	}
 	if len(names) == 0 {
 		return ""
 	}
-	return SkipWarning(phrase.ShortList(names, " and ")) + "; the plan of 'groups resume' shows the seek that prevents it"
+	return HoldReason(phrase.ShortList(names, " and ")) + "; the plan of 'groups resume' shows the seeks that set one"
 }
 
 // withholdsPartitions reports whether a pause or seek may leave members without partitions.
@@ -139,6 +151,10 @@ func (r *Report) checkPauses(p *problems) {
 			sentences = append(sentences, "The pause no longer applies to "+what+".")
 			continue
 		}
+		if rule.IsHold {
+			sentences = append(sentences, "A pause has ended, except in "+what+", where the group has no offset.")
+			continue
+		}
 		until := "it is resumed"
 		if !rule.Until.IsZero() {
 			until = r.formatDeadline(rule.Until)
@@ -156,12 +172,16 @@ func (r *Report) checkPauses(p *problems) {
 	if removed := r.removedSince(pauses[0].Since); len(removed) > 0 {
 		add("the pause removed %s for not responding: restart any that still hangs", memberNames(removed))
 	}
-	if pauses[len(pauses)-1].Partition != group.AllPartitions {
+	if last := pauses[len(pauses)-1]; last.Partition != group.AllPartitions && !last.IsHold {
 		add("if the pause is for a bad record, check that it is no longer ahead: '%s %s'",
 			r.groupsCommand("peek"), phrase.GroupArgs(r.Group))
 	}
 	if warning := r.PauseWarning(); warning != "" {
 		add("%s", warning)
+	}
+	if len(pauses.WithoutHolds()) == 0 {
+		add("to see those seeks, run '%s %s'", r.groupsCommand("resume"), phrase.ShellQuote(r.Group))
+		return
 	}
 
 	var condition string

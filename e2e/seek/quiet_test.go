@@ -3,6 +3,7 @@
 package seek
 
 import (
+	"errors"
 	"fmt"
 	"os/exec"
 	"regexp"
@@ -29,13 +30,17 @@ type quietGroup struct {
 
 func startQuietGroup(t *testing.T, k *lab.Kafka, addr, name string, oldRecords int) *quietGroup {
 	g := &quietGroup{T: t, name: rig.CreateTopic(t, k, name, 2), addr: addr, oldRecords: oldRecords}
-	g.producer = rig.NewClient(t, k.Addrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	g.produce(1, oldRecords)
+	g.start(k)
+	return g
+}
+
+func (g *quietGroup) start(k *lab.Kafka) {
+	g.producer = rig.NewClient(g.T, k.Addrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	g.produce(1, g.oldRecords)
 	g.startConsumer()
 
-	rig.Repeat(t, func() { g.producer.Produce(t.Context(), &kgo.Record{Topic: g.name}, nil) })
-	rig.WaitAnyOffset(t, rig.NewAdmin(t, k.Addrs()), g.name)
-	return g
+	rig.Repeat(g.T, func() { g.producer.Produce(g.Context(), &kgo.Record{Topic: g.name}, nil) })
+	rig.WaitAnyOffset(g.T, rig.NewAdmin(g.T, k.Addrs()), g.name)
 }
 
 func (g *quietGroup) startConsumer() {
@@ -58,6 +63,16 @@ func (g *quietGroup) run(command string) string {
 	return out
 }
 
+// runPartly runs a command that must exit with 3.
+func (g *quietGroup) runPartly(command string) string {
+	out, err := rig.TryCLI(g.T, strings.Fields("groups "+command+" --bootstrap "+g.addr+" "+g.name)...)
+	g.Logf("%s:\n%s", command, out)
+	if exited := new(exec.ExitError); !errors.As(err, &exited) || exited.ExitCode() != 3 {
+		g.Fatalf("%s: got %v, want exit code 3", command, err)
+	}
+	return out
+}
+
 // pause pauses the group, and then writes ten records to the quiet partition.
 func (g *quietGroup) pause(flags string) string {
 	defer g.produce(1, 10)
@@ -66,7 +81,7 @@ func (g *quietGroup) pause(flags string) string {
 
 // followAdvice runs the first seek in a command's output.
 func (g *quietGroup) followAdvice(out string) {
-	rig.CheckContains(g.T, out, "will skip")
+	rig.CheckContains(g.T, out, "do not resume")
 	rig.RunCLI(g.T, strings.Fields(regexp.MustCompile(`groups seek .*`).FindString(out)))
 }
 
@@ -98,9 +113,42 @@ func TestPauseSkipsNothingInQuietPartition(t *testing.T) {
 		},
 		"long-log": func(t *testing.T, name string) {
 			g := startQuietGroup(t, k, rig.StartSidecar(t, k).Addr(), name, 1001)
-			g.followAdvice(g.pause(""))
-			g.run("resume --execute")
+			g.pause("")
+			g.followAdvice(g.runPartly("resume --execute"))
 			g.expectReadFrom(1001)
+		},
+		"long-log-until": func(t *testing.T, name string) {
+			s := rig.StartSidecar(t, k)
+			g := startQuietGroup(t, k, s.Addr(), name, 1001)
+			g.pause("--until 15s")
+			rig.WaitExplained(t, s, g.name, "A pause has ended, except in")
+			g.followAdvice(g.runPartly("resume"))
+			g.expectReadFrom(1001)
+		},
+		"never-committed": func(t *testing.T, name string) {
+			s := rig.StartSidecar(t, k)
+			g := &quietGroup{T: t, name: rig.CreateTopic(t, k, name, 2), addr: s.Addr(), oldRecords: 3}
+			g.producer = rig.NewClient(t, k.Addrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+			g.produce(1, g.oldRecords)
+			g.startConsumer()
+			rig.WaitExplained(t, s, g.name, "1 member")
+			g.pause("")
+			g.followAdvice(g.runPartly("resume --execute"))
+			g.expectReadFrom(3)
+		},
+		"added": func(t *testing.T, name string) {
+			g := &quietGroup{T: t, name: rig.CreateTopic(t, k, name, 1), addr: rig.StartSidecar(t, k).Addr()}
+			g.start(k)
+			g.run("pause --execute")
+			added, err := rig.NewAdmin(t, k.Addrs()).CreatePartitions(rig.Context(t), 1, g.name)
+			rig.Check(t, errors.Join(err, added.Error()))
+			wait.NoError(t, func() error {
+				g.producer.ForceMetadataRefresh()
+				return g.producer.ProduceSync(rig.Context(t), &kgo.Record{Topic: g.name, Partition: 1}).FirstErr()
+			})
+			g.produce(1, 9)
+			g.run("resume --execute")
+			g.expectReadFrom(0)
 		},
 		"lost-disk": func(t *testing.T, name string) {
 			s := rig.StartSidecar(t, k)
@@ -140,7 +188,7 @@ func TestPauseSkipsNothingInQuietPartition(t *testing.T) {
 			own := rig.OwnKafkaWith(t, lab.KafkaConfig{Props: map[string]string{"broker.session.timeout.ms": "60000"}})
 			g := startQuietGroup(t, own, rig.StartSidecar(t, own).Addr(), name, 3)
 			rig.Check(t, own.Brokers[0].Signal(syscall.SIGSTOP))
-			out := g.run("pause --execute")
+			out := g.runPartly("pause --execute")
 			rig.Check(t, own.Brokers[0].Signal(syscall.SIGCONT))
 			g.produce(1, 10)
 			g.followAdvice(out)

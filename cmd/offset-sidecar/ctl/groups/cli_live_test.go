@@ -211,6 +211,7 @@ func TestReleaseTimeoutEndsWaitOfPauseAndResume(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		g := startCommittingGroup(t)
+		g.expect("seek hung --topic t:0 --to 0 --execute", exit.OK)
 		for _, command := range []string{"pause", "resume"} {
 			addKilledMember(t, g.sidecar, "hung", time.Minute)
 			args := command + " hung --topic t:0 --execute"

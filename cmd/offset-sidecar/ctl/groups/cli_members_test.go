@@ -23,6 +23,9 @@ func startSidecarForApps(t *testing.T) *liveGroup {
 	t.Helper()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	cmdtest.FillTopic(t, kafka.Addrs()[0], "t")
+
+	// Unlike Kafka, this broker lacks the topic under which a pause is saved.
+	cmdtest.FillTopic(t, kafka.Addrs()[0], "__consumer_offsets")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	g := &liveGroup{t: t, upstream: kafka.Addrs()[0], sidecar: s.Addr()}
 	g.env = []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
@@ -57,7 +58,7 @@ func TestPauseStoresOldestOffsetOfShortLog(t *testing.T) {
 		g.expectOffsets("g,t,0,10")
 
 		out := g.expect("pause g --topic t:0,1,2 --execute", exit.OK, "Stored the oldest offset in t-1, t-2")
-		cmdtest.AssertLacks(t, out, "will skip")
+		cmdtest.AssertLacks(t, out, "do not resume")
 		g.expectOffsets("g,t,0,10 g,t,1,0 g,t,2,0")
 
 		g.runPrinted(out, "--topic t:1,2 --to 10 ")
@@ -65,7 +66,7 @@ func TestPauseStoresOldestOffsetOfShortLog(t *testing.T) {
 	})
 }
 
-func TestPauseWarnsOfLongLogWithoutOffset(t *testing.T) {
+func TestResumeLeavesLongLogWithoutOffsetPaused(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		commitOne := func(ctx context.Context, consumer *kgo.Client, revoked map[string][]int32) {
@@ -77,26 +78,29 @@ func TestPauseWarnsOfLongLogWithoutOffset(t *testing.T) {
 		wait.NoError(t, func() error { return commitEnd(t.Context(), g.consumer, 0, 1) })
 		g.lengthen(2, 3)
 
-		g.expect("pause g", exit.OK, "warning: .*no offset in t-2, t-3.*will skip", "--topic t:2,3 --to 0 ")
+		time.Sleep(time.Second)
+
+		g.expect("pause g", exit.OK, "warning: .*do not resume t-2, t-3", "--topic t:2,3 --to 0 ")
 
 		// The consumer commits in t-2 as it revokes it.
-		out := g.expect("pause g --execute", exit.OK, "warning: .*no offset in t-3.*will skip", "--topic t:3 --to 0 ")
+		out := g.expect("pause g --execute", exit.OK, "warning: .*do not resume t-3", "--topic t:3 --to 0 ",
+			"may still be processing")
 		cmdtest.AssertLacks(t, out, "t:2")
 		g.expectOffsets("g,t,0,10 g,t,1,10 g,t,2,10")
 
-		g.expect("pause g", exit.OK, "warning: .*no offset in t-3.*will skip")
-		g.expect("resume g", exit.OK, "warning: .*no offset in t-3.*will skip")
-		wait.For(t, "describe warns", func() bool {
-			_, described, _ := call(t, g.env, "groups", "describe", "g")
-			return strings.Contains(described, "no offset in t-3")
-		})
+		g.expect("pause g", exit.OK, "warning: .*do not resume t-3")
+		g.expect("resume g", exit.Partial, "do not resume t-3")
+		g.awaitReport("describe", "do not resume t-3")
+
+		g.expect("resume g --execute", exit.Partial, "except in t-3", "--topic t:3 --to 20", "--topic t:3 --to earliest")
+		g.awaitReport("describe", "until it has an offset")
+		g.awaitReport("explain", "except in t-3")
 
 		g.consumer.LeaveGroup()
-		g.expect("resume g", exit.OK, "warning: .*no offset in t-3.*will skip")
-
-		g.runPrinted(out, "--topic t:3 --to 1010 ")
-		cmdtest.AssertLacks(t, g.expect("resume g", exit.OK), "will skip")
-		cmdtest.AssertLacks(t, g.expect("describe g", exit.OK), "will skip")
+		out = g.expect("resume g --execute", exit.Partial, "do not resume t-3")
+		g.runPrinted(out, "--topic t:3 --to 20")
+		g.expectOffsets("g,t,0,10 g,t,1,10 g,t,2,10 g,t,3,1010")
+		g.awaitReport("resume", "Not paused")
 	})
 }
 
@@ -106,10 +110,20 @@ func TestPauseStoresNothingInGroupWithoutOffsets(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		g := startLiveGroup(t, kgo.DisableAutoCommit())
 		moment()
-		g.expect("pause g --execute", exit.OK, "will skip", "has never committed", "--topic t:0,1,2,3 --to 10 ")
+		g.expect("pause g --execute", exit.OK, "do not resume", "has never committed", "--topic t:0,1,2,3 --to 10 ")
+		out := g.expect("resume g --execute", exit.Partial, "except in topic t")
 		g.expectOffsets("")
 
-		g.runPrinted(g.expect("resume g", exit.OK), "--topic t:0,1,2,3 --to ")
-		g.expectOffsets("g,t,0,10 g,t,1,10 g,t,2,10 g,t,3,10")
+		g.runPrinted(out, "--topic t --to earliest")
+		g.awaitReads([4]int{20, 20, 20, 20})
+	})
+}
+
+// awaitReport waits until the output of a subcommand has a text.
+func (g *liveGroup) awaitReport(subcommand, text string) {
+	g.t.Helper()
+	wait.For(g.t, subcommand+" prints "+text, func() bool {
+		_, printed, _ := call(g.t, g.env, "groups", subcommand, "g")
+		return strings.Contains(printed, text)
 	})
 }

@@ -49,7 +49,7 @@ func TestChangesOfRunningGroupHaveAnAuthor(t *testing.T) {
 			cmdtest.AssertLacks(t, g.expect(command, exit.OK, want), "\x1b")
 		}
 
-		g.expect("seek g --topic t:1 --to 10 --live --user dba --reason skip --execute", exit.OK)
+		g.expect("seek g --topic t:1,2 --to 10 --live --user dba --reason skip --execute", exit.OK)
 		g.expect("resume g --user dba --execute", exit.OK)
 		g.awaitEvents("g", "pause/oncall/=bad\x1b[2Jrecord seek/dba/skip resume/dba/")
 		cmdtest.AssertLacks(t, g.expect("describe g", exit.OK), "oncall")

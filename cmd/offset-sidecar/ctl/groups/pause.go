@@ -51,9 +51,10 @@ type pauseChange struct {
 	// stalled has the names of the members in cmd.Stalled.
 	stalled []group.MemberName
 	members *memberWatch
-	// uncommitted has the partitions without an offset that a pause takes from the members.
+	// uncommitted has the partitions without an offset that a pause takes from the members, or that a resume covers.
 	uncommitted []uncommitted
-	plannedAt   time.Time
+	// planned is the group's state before the command.
+	planned *group.Description
 }
 
 // groupsPause returns the implementation of 'groups pause' or 'groups resume'.
@@ -74,16 +75,24 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 		}
 		defer done()
 
-		p := &pauseChange{progress: newProgress(c, id), kafka: kafka, cmd: cmd, plannedAt: time.Now()}
+		p := &pauseChange{progress: newProgress(c, id), kafka: kafka, cmd: cmd}
 		hasEffect, err := p.plan(ctx)
 		if err != nil {
 			return err
 		}
-		if !hasEffect || !c.Bool("execute") {
-			phrase.Fprintf(c.Stdout, "%s\n", subcommand.DryRunNotice(hasEffect))
-			return nil
+		if hasEffect && c.Bool("execute") {
+			return p.run(ctx)
 		}
-		return p.run(ctx)
+
+		phrase.Fprintf(c.Stdout, "%s\n", subcommand.DryRunNotice(hasEffect))
+		switch {
+		case c.Bool("execute"):
+			// An earlier resume may have ended before Kafka had it.
+			return exit.PartialError(p.copyError(ctx, p.awaitCopy(ctx, p.planned)))
+		case action == group.ResumeAction:
+			return exit.PartialError(p.holdError(p.planned, p.uncommitted))
+		}
+		return nil
 	}
 }
 
@@ -135,7 +144,8 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	}
 
 	audit.WarnUnlessRecorded(p.invocation, d)
-	p.before = d.Control.Pauses
+	p.planned = d
+	p.before = d.Control.Pauses.WithoutHolds()
 	p.keptOut = d.Control.KeepsOut
 	p.assignor = d.Protocol
 	p.stalled = addStalled(&p.cmd, d)
@@ -155,7 +165,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	p.planStarts(ctx, d)
 	p.checkStarts(ctx)
 	if !p.invocation.Bool("execute") {
-		p.printPlannedStarts()
+		p.printPlannedStarts(d)
 	}
 	return true, nil
 }
@@ -202,7 +212,10 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	}
 
 	p.resumed, err = p.partitionsToReassign(ctx, d)
-	p.warnBeforeResume(ctx, d)
+	p.uncommitted = pausedWithoutOffset(d, p.resumed)
+	if len(d.Members) == 0 {
+		p.uncommitted = p.heldIn(d)
+	}
 	return true, err
 }
 
@@ -230,12 +243,7 @@ func (p *pauseChange) partitionsToReassign(ctx context.Context, d *group.Descrip
 
 // subscribedPartitions returns the partitions of the topics to which a group's members subscribe.
 func (k *kafkaClient) subscribedPartitions(ctx context.Context, d *group.Description) ([]group.Partition, error) {
-	return k.partitionsOf(ctx, subscribedTopics(d))
-}
-
-// partitionsOf returns the partitions of topics, which may be named repeatedly.
-func (k *kafkaClient) partitionsOf(ctx context.Context, names []string) ([]group.Partition, error) {
-	topics, err := k.DescribeTopics(ctx, slices.Compact(slices.Sorted(slices.Values(names))))
+	topics, err := k.DescribeTopics(ctx, slices.Compact(slices.Sorted(slices.Values(subscribedTopics(d)))))
 	if err != nil {
 		return nil, err
 	}
@@ -263,19 +271,21 @@ func (p *pauseChange) run(ctx context.Context) error {
 
 	// The command is now in force, however the wait ends.
 	defer p.printUndo()
-	defer func() { p.printStarts(state) }()
-	state = p.awaitCopy(ctx, state)
-	p.warnAboutCopy(state.PauseCopy)
+	if action == group.PauseAction {
+		defer func() { p.printStarts(state) }()
+	}
+	holdDeadline := time.Now().Add(min(holdWait, time.Until(deadline)))
 
 	for {
 		p.members.observe(state)
+		awaitsOffsets := len(p.heldIn(state)) > 0 && time.Now().Before(holdDeadline)
 		switch {
 		case p.isReplaced(state):
 			return fmt.Errorf("group %s: --until or a newer command has ended the %s before the members followed it",
 				phrase.Group(p.group), action)
-		case p.hasTakenEffect(state):
-			state = p.awaitMembers(ctx, state, deadline)
-			return p.finish(state)
+		case p.hasTakenEffect(state) && !awaitsOffsets:
+			state = p.awaitCopy(ctx, p.awaitMembers(ctx, state, deadline))
+			return p.finish(ctx, state)
 		case time.Now().After(deadline):
 			p.announce("hint", p.removalHint(state))
 			p.printMissing(p.members)
@@ -338,45 +348,27 @@ func (p *pauseChange) awaitMembers(ctx context.Context, state *group.Description
 }
 
 // finish reports a command that has taken effect.
-func (p *pauseChange) finish(d *group.Description) error {
+func (p *pauseChange) finish(ctx context.Context, d *group.Description) error {
 	p.printMissing(p.members)
 	if p.members.hasLostAll() {
 		return fmt.Errorf("group %s: %w", phrase.Group(p.group), p.members.lostAllError())
 	}
 	p.printResult(d)
-	return nil
-}
-
-// awaitCopy waits briefly until the upstream cluster has the group's pauses and the command's starts, where they
-// survive the loss of the sidecars' disks. It returns the latest state.
-func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *group.Description {
-	ctx, cancel := context.WithTimeout(ctx, min(copyWait, controlWait(p.invocation)))
-	defer cancel()
-
-	for (state.PauseCopy != nil && state.PauseCopy.Pending) || p.hasUncopiedStart(state) {
-		if !nextPoll(ctx) {
-			break
-		}
-
-		// The caller's next poll reports a lasting error.
-		if next, _ := p.poll(ctx, p.kafka); next != nil {
-			state = next
-		}
-	}
-	return state
+	return exit.PartialError(errors.Join(p.holdError(d, p.heldIn(d)), p.copyError(ctx, d)))
 }
 
 // isReplaced reports whether a target is no longer in the state that the command has put it in.
 func (p *pauseChange) isReplaced(d *group.Description) bool {
 	shouldBePaused := p.cmd.Action == group.PauseAction
+	pauses := d.Control.Pauses.WithoutHolds()
 	for _, t := range p.cmd.Targets {
-		if d.Control.Pauses.Has(partitionOf(t)) != shouldBePaused {
+		if pauses.Has(partitionOf(t)) != shouldBePaused {
 			return true
 		}
 	}
 
 	// A newer pause may cover only a part of a resumed topic or group.
-	return slices.ContainsFunc(p.resumed, d.Control.Pauses.Has)
+	return slices.ContainsFunc(p.resumed, pauses.Has)
 }
 
 // hasTakenEffect reports whether the members have revoked the paused partitions, or have got the resumed ones back.
@@ -391,7 +383,7 @@ func (p *pauseChange) hasTakenEffect(d *group.Description) bool {
 
 	// A partition whose subscribers have all left will not get an owner.
 	awaitsOwner := func(partition group.Partition) bool {
-		return hasSubscriber(d, partition.Topic) && ownerOf(d, partition) == nil
+		return hasSubscriber(d, partition.Topic) && !isHeldBack(d, partition) && ownerOf(d, partition) == nil
 	}
 	return !slices.ContainsFunc(p.resumed, awaitsOwner)
 }

@@ -17,6 +17,11 @@ func (p *pauseChange) printResult(d *group.Description) {
 	switch {
 	case p.cmd.Action == group.PauseAction:
 		phrase.Fprintf(out, "Paused %s. Its lag will grow, which can trigger an autoscaler.\n", what)
+		if len(p.planned.Members) > 0 {
+			phrase.Fprintf(out, "The consumers may still be processing records that they have already fetched.\n")
+		}
+	case len(p.heldIn(d)) > 0:
+		phrase.Fprintf(out, "Ended the pause of %s, except in %s.\n", what, listUncommitted(p.heldIn(d)))
 	case len(d.Members) == 0 && p.keptOut:
 		phrase.Fprintf(out, "Resumed %s, but no member has rejoined. If the application is running, restart it.\n", what)
 	case len(d.Members) == 0:
@@ -44,25 +49,6 @@ func (p *pauseChange) timeoutError(d *group.Description) error {
 		phrase.Group(p.group), p.cmd.Action, controlWait(p.invocation), why, phrase.GroupArgs(p.group))
 }
 
-// warnAboutCopy prints what is wrong with the upstream copy of the group's pauses. An older sidecar reports no copy.
-func (p *pauseChange) warnAboutCopy(copied *group.PauseCopy) {
-	if copied == nil {
-		copied = &group.PauseCopy{Problem: "the active sidecar runs an older version"}
-	}
-
-	stderr := p.invocation.Stderr
-	if copied.Problem != "" {
-		phrase.Fprintf(stderr, "warning: the %s is stored only in the sidecars, and is lost if they all lose "+
-			"their disks: %s\n", p.cmd.Action, copied.Problem)
-	}
-	if copied.Leftover {
-		phrase.Fprintf(stderr, "warning: the sidecars lack the Delete ACL on the group, so it keeps an empty "+
-			"offset in %[1]s, which some tools count as lag. To remove it, run: kafka-consumer-groups.sh "+
-			"--bootstrap-server BROKER --delete-offsets --group %[2]s --topic %[1]s:0\n",
-			group.OffsetsTopic, phrase.ShellQuote(p.group))
-	}
-}
-
 // printUndo prints the commands that bring back the earlier pauses.
 func (p *pauseChange) printUndo() {
 	var commands []string
@@ -76,7 +62,9 @@ func (p *pauseChange) printUndo() {
 			commands = append(commands, p.commandLineOf(rule))
 		}
 	}
-	phrase.Fprintf(p.invocation.Stdout, "To undo: %s\n", strings.Join(commands, " && "))
+	if len(commands) > 0 {
+		phrase.Fprintf(p.invocation.Stdout, "To undo: %s\n", strings.Join(commands, " && "))
+	}
 }
 
 // overlaps reports whether the command and a rule have a partition in common. Either may be the wider one.

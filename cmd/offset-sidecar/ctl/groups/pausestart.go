@@ -21,7 +21,8 @@ import (
 
 // In a partition without a committed offset, only its consumer knows the position, and a pause discards that. With
 // auto.offset.reset=latest, the consumer would resume at the new end. So a pause stores the oldest offset of a short
-// log, and warns of a long one. It never stores the end, which would skip the backlog of a consumer with "earliest".
+// log. It never stores the end, which would skip the backlog of a consumer with "earliest". Any other partition stays
+// paused until it has an offset (pausehold.go).
 
 // maxReplayedRecords is the longest log that a pause has a consumer read from its start.
 const maxReplayedRecords = 1000
@@ -34,8 +35,15 @@ type uncommitted struct {
 	group.Partition
 	// start and end are those of the log before the pause. Both are -1 if they are unknown.
 	start, end int64
+	// pausedAt stands in for an unknown end.
+	pausedAt time.Time
 	// whyUnsafe is why the pause stores no offset, or "".
 	whyUnsafe string
+}
+
+// pausedSince returns a partition whose log is unknown.
+func pausedSince(partition group.Partition, at time.Time) uncommitted {
+	return uncommitted{Partition: partition, start: -1, end: -1, pausedAt: at}
 }
 
 // planStarts finds the partitions without an offset, and adds their starts to the command where that is safe. No error
@@ -50,7 +58,7 @@ func (p *pauseChange) planStarts(ctx context.Context, d *group.Description) {
 	defer cancel()
 
 	partitions := p.consumedWithoutOffset(ctx, d)
-	p.warnOfEarlierPause(d, partitions)
+	p.printHolds(d, pausedWithoutOffset(d, partitions))
 	p.uncommitted = p.kafka.measureLogs(ctx, slices.DeleteFunc(partitions, d.Control.Pauses.Has))
 	hasCommitted := len(committedIn(d)) > 0
 
@@ -59,7 +67,7 @@ func (p *pauseChange) planStarts(ctx context.Context, d *group.Description) {
 		switch {
 		case u.start < 0:
 			u.whyUnsafe = "the oldest offset cannot be read"
-		case !hasCommitted:
+		case !hasCommitted && u.end > u.start:
 			u.whyUnsafe = "the group has never committed"
 		case u.end-u.start > maxReplayedRecords:
 			u.whyUnsafe = "the log has more than " + phrase.Quantity(maxReplayedRecords, "record")
@@ -135,7 +143,7 @@ func (k *kafkaClient) measureLogs(ctx context.Context, partitions []group.Partit
 	var logs []uncommitted
 	var topics []string
 	for _, partition := range partitions {
-		logs = append(logs, uncommitted{Partition: partition, start: -1, end: -1})
+		logs = append(logs, pausedSince(partition, time.Now()))
 		topics = append(topics, partition.Topic)
 	}
 	topics = slices.Compact(topics)
@@ -159,7 +167,8 @@ func (k *kafkaClient) measureLogs(ctx context.Context, partitions []group.Partit
 }
 
 // applyStartRules fetches the missing offsets as a consumer would. That makes the sidecars store the position of a
-// matching --start rule, which the pause then leaves alone.
+// matching --start rule, which the pause then leaves alone. It also makes them look up the topics, so that a resume
+// covers the partitions that have just been added.
 func (p *pauseChange) applyStartRules(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, remote.ListOffsetsTimeout)
 	defer cancel()
@@ -167,7 +176,7 @@ func (p *pauseChange) applyStartRules(ctx context.Context) {
 	indexes := map[string][]int32{}
 	for _, u := range p.uncommitted {
 		// If the command cannot read the log's offsets, a rule would wait for them too.
-		if u.start >= 0 {
+		if u.start >= 0 || p.cmd.Action == group.ResumeAction {
 			indexes[u.Topic] = append(indexes[u.Topic], u.Index)
 		}
 	}
@@ -181,22 +190,12 @@ func (p *pauseChange) applyStartRules(ctx context.Context) {
 		req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: topic, Partitions: partitions})
 	}
 
-	// After an error, the pause stores the oldest offset or warns, as it does without a rule.
+	// After an error, the command continues as it does without a rule.
 	_, _ = p.kafka.Raw.Request(ctx, req)
 }
 
-// hasUncopiedStart reports whether an offset that the pause has stored is still on its way to the upstream cluster.
-func (p *pauseChange) hasUncopiedStart(d *group.Description) bool {
-	if d.OffsetCopy == nil || d.OffsetCopy.Problem != "" {
-		return false
-	}
-	return slices.ContainsFunc(d.OffsetCopy.Pending, func(o group.UnmirroredOffset) bool {
-		return slices.Contains(p.cmd.Starts, group.Target{Topic: o.Topic, Partition: o.Partition, Offset: o.Local})
-	})
-}
-
 // printPlannedStarts prints what the pause would do about the partitions without an offset.
-func (p *pauseChange) printPlannedStarts() {
+func (p *pauseChange) printPlannedStarts(d *group.Description) {
 	var stored, unsafe []uncommitted
 	for _, u := range p.uncommitted {
 		if u.whyUnsafe == "" {
@@ -209,9 +208,9 @@ func (p *pauseChange) printPlannedStarts() {
 	if len(stored) > 0 {
 		phrase.Fprintf(p.invocation.Stdout, "The group has no offset in %s. The pause stores the oldest one, "+
 			"so that no record is skipped.\n", listUncommitted(stored))
-		p.printReplay(stored)
+		p.printReplay(d, stored)
 	}
-	p.warnOfSkip(unsafe)
+	p.printHolds(d, unsafe)
 }
 
 // printStarts is printPlannedStarts after the pause. It leaves out the partitions that have got a commit meanwhile.
@@ -232,13 +231,13 @@ func (p *pauseChange) printStarts(d *group.Description) {
 	if len(stored) > 0 {
 		phrase.Fprintf(p.invocation.Stdout, "Stored the oldest offset in %s, where the group had none, "+
 			"so that no record is skipped.\n", listUncommitted(stored))
-		p.printReplay(stored)
+		p.printReplay(d, stored)
 	}
-	p.warnOfSkip(unsafe)
+	p.printHolds(d, unsafe)
 }
 
 // printReplay prints how to leave out the old records that the stored offsets bring back.
-func (p *pauseChange) printReplay(stored []uncommitted) {
+func (p *pauseChange) printReplay(d *group.Description, stored []uncommitted) {
 	records := 0
 	var replayed []uncommitted
 	for _, u := range stored {
@@ -254,28 +253,35 @@ func (p *pauseChange) printReplay(stored []uncommitted) {
 	out := p.invocation.Stdout
 	phrase.Fprintf(out, "A consumer with auto.offset.reset=latest then also gets %s from before the pause. "+
 		"To prevent that, run this during the pause:\n", phrase.Quantity(records, "record"))
-	p.printSeeks(out, replayed, p.endPosition)
+	p.printSeeks(out, d, replayed, endPosition)
 }
 
-// warnOfSkip prints the two ways to give partitions an offset.
-func (p *pauseChange) warnOfSkip(unsafe []uncommitted) {
+// printHolds announces that a resume will leave out partitions, unless they get an offset.
+func (p *pauseChange) printHolds(d *group.Description, unsafe []uncommitted) {
 	if len(unsafe) == 0 {
 		return
 	}
 	var reasons []string
 	for _, u := range unsafe {
-		if !slices.Contains(reasons, u.whyUnsafe) {
+		if u.whyUnsafe != "" && !slices.Contains(reasons, u.whyUnsafe) {
 			reasons = append(reasons, u.whyUnsafe)
 		}
 	}
 
 	stderr := p.invocation.Stderr
-	phrase.Fprintf(stderr, "warning: %s. The pause stores no offset there, because %s.\n",
-		report.SkipWarning(listUncommitted(unsafe)), strings.Join(reasons, ", or "))
-	fmt.Fprintln(stderr, "To continue where the log ended before the pause, run this during the pause:")
-	p.printSeeks(stderr, unsafe, p.endPosition)
-	fmt.Fprintln(stderr, "Or, to read the whole log:")
-	p.printSeeks(stderr, unsafe, startPosition)
+	phrase.Fprintf(stderr, "warning: %s.\n", report.HoldReason(listUncommitted(unsafe)))
+	if len(reasons) > 0 {
+		phrase.Fprintf(stderr, "The pause stores none, because %s.\n", strings.Join(reasons, ", or "))
+	}
+	p.printChoice(stderr, d, unsafe)
+}
+
+// printChoice prints the two ways to give partitions an offset.
+func (p *pauseChange) printChoice(w io.Writer, d *group.Description, all []uncommitted) {
+	fmt.Fprintln(w, "To continue where the log ended before the last 'groups pause', run:")
+	p.printSeeks(w, d, all, endPosition)
+	fmt.Fprintln(w, "Or, to read the whole log:")
+	p.printSeeks(w, d, all, startPosition)
 }
 
 func startPosition(u uncommitted) string {
@@ -285,15 +291,17 @@ func startPosition(u uncommitted) string {
 	return strconv.FormatInt(u.start, 10)
 }
 
-func (p *pauseChange) endPosition(u uncommitted) string {
+func endPosition(u uncommitted) string {
 	if u.end < 0 {
-		return timePosition(p.plannedAt)
+		return u.pausedAt.Truncate(time.Millisecond).Format(time.RFC3339Nano)
 	}
 	return strconv.FormatInt(u.end, 10)
 }
 
 // printSeeks prints one command for each distinct position.
-func (p *pauseChange) printSeeks(w io.Writer, all []uncommitted, positionOf func(uncommitted) string) {
+func (p *pauseChange) printSeeks(
+	w io.Writer, d *group.Description, all []uncommitted, positionOf func(uncommitted) string,
+) {
 	targets := map[string][]group.Target{}
 	for _, u := range all {
 		position := positionOf(u)
@@ -301,33 +309,12 @@ func (p *pauseChange) printSeeks(w io.Writer, all []uncommitted, positionOf func
 	}
 
 	for _, position := range slices.Sorted(maps.Keys(targets)) {
-		flags := topicArgs(targets[position]...) + " --to " + position + " --live"
+		flags := topicArgs(targets[position]...) + " --to " + position
+		if len(d.Members) > 0 {
+			flags += " --live"
+		}
 		phrase.Fprintf(w, "  %s\n", p.commandLine(group.SeekAction, flags))
 	}
-}
-
-// warnBeforeResume names the partitions to resume that have no offset. Without members, it goes by the topics in which
-// the group has offsets or pauses.
-func (p *pauseChange) warnBeforeResume(ctx context.Context, d *group.Description) {
-	if len(d.Members) > 0 {
-		p.warnOfEarlierPause(d, p.resumed)
-		return
-	}
-
-	var topics []string
-	for _, o := range d.Offsets {
-		topics = append(topics, o.Topic)
-	}
-	for _, rule := range d.Control.Pauses {
-		if rule.Topic != "" {
-			topics = append(topics, rule.Topic)
-		}
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, topicLookupTimeout)
-	defer cancel()
-	partitions, _ := p.kafka.partitionsOf(ctx, topics)
-	p.warnOfEarlierPause(d, slices.DeleteFunc(partitions, p.leavesOut))
 }
 
 // leavesOut reports whether the command does not apply to a partition.
@@ -336,34 +323,10 @@ func (p *pauseChange) leavesOut(partition group.Partition) bool {
 	return !isCovered || quirks.IsChangelog(p.assignor, p.group, partition.Topic)
 }
 
-// warnOfEarlierPause names those of the partitions that are paused already, and still have no offset.
-func (p *pauseChange) warnOfEarlierPause(d *group.Description, partitions []group.Partition) {
-	pauses := d.Control.Pauses
-	var unsafe []uncommitted
-	for _, partition := range withoutOffset(d, partitions) {
-		if pauses.Has(partition) {
-			unsafe = append(unsafe, uncommitted{Partition: partition, start: -1, end: -1})
-		}
-	}
-	if len(unsafe) == 0 {
-		return
-	}
-
-	stderr := p.invocation.Stderr
-	phrase.Fprintf(stderr, "warning: %s.\n", report.SkipWarning(listUncommitted(unsafe)))
-	fmt.Fprintln(stderr, "To read what was written since the last 'groups pause' (give an earlier time if that "+
-		"extended a pause):")
-	p.printSeeks(stderr, unsafe, func(u uncommitted) string { return timePosition(pauses.Of(u.Partition).Since) })
-	fmt.Fprintln(stderr, "Or, to read the whole log:")
-	p.printSeeks(stderr, unsafe, startPosition)
-}
-
-func timePosition(at time.Time) string { return at.Truncate(time.Millisecond).Format(time.RFC3339Nano) }
-
 func listUncommitted(all []uncommitted) string {
-	var partitions []group.Partition
+	var names []string
 	for _, u := range all {
-		partitions = append(partitions, u.Partition)
+		names = append(names, report.TargetName(u.Topic, u.Index))
 	}
-	return listPartitions(partitions)
+	return phrase.ShortList(names, " and ")
 }

@@ -1,0 +1,79 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// A pause or resume of a mirrored group succeeds only once the upstream cluster has the group's pauses, and the first
+// offsets that they have led to. There they survive the loss of the sidecars' disks.
+
+// awaitCopy waits briefly for that, and returns the latest state.
+func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *group.Description {
+	ctx, cancel := context.WithTimeout(ctx, copyWait)
+	defer cancel()
+
+	for p.isBeingCopied(state) && nextPoll(ctx) {
+		// After a lasting error, the last state shows what is missing.
+		if next, _ := p.poll(ctx, p.kafka); next != nil {
+			state = next
+		}
+	}
+	return state
+}
+
+func (p *pauseChange) isBeingCopied(d *group.Description) bool {
+	awaitsPauses := d.PauseCopy != nil && d.PauseCopy.Pending
+	return awaitsPauses || (p.hasUncopiedStart(d) && d.OffsetCopy.Problem == "")
+}
+
+// hasUncopiedStart reports whether one of the command's partitions has an offset only in the sidecars.
+func (p *pauseChange) hasUncopiedStart(d *group.Description) bool {
+	return d.OffsetCopy != nil && slices.ContainsFunc(d.OffsetCopy.Pending, func(o group.UnmirroredOffset) bool {
+		return o.Stored < 0 && anyCovers(p.cmd.Targets, o.Topic, o.Partition)
+	})
+}
+
+// copyError returns an error unless the upstream cluster has the change, or the group is not mirrored.
+func (p *pauseChange) copyError(ctx context.Context, d *group.Description) error {
+	var problem string
+	switch {
+	case d.PauseCopy == nil:
+		problem = "the active sidecar runs an older version"
+	case d.PauseCopy.Problem != "":
+		problem = phrase.Escape(d.PauseCopy.Problem)
+	case p.hasUncopiedStart(d):
+		problem = "the upstream cluster has not confirmed the first offset of a partition yet"
+	case d.PauseCopy.Leftover:
+		p.warnOfLeftover()
+	}
+	if problem == "" {
+		return nil
+	}
+
+	err := fmt.Errorf("the %s is in force, but stored only in the sidecars, and is lost if they all lose their disks: %s",
+		p.cmd.Action, problem)
+	if p.kafka.isUnmirrored(ctx, p.group) {
+		fmt.Fprintln(p.invocation.Stderr, "warning:", err)
+		return nil
+	}
+	return err
+}
+
+func (p *pauseChange) warnOfLeftover() {
+	phrase.Fprintf(p.invocation.Stderr, "warning: the sidecars lack the Delete ACL on the group, so it keeps an empty "+
+		"offset in %[1]s, which some tools count as lag. To remove it, run: kafka-consumer-groups.sh "+
+		"--bootstrap-server BROKER --delete-offsets --group %[2]s --topic %[1]s:0\n",
+		group.OffsetsTopic, phrase.ShellQuote(p.group))
+}
+
+// isUnmirrored reports whether the sidecar is known to keep a group's changes from the upstream cluster.
+func (k *kafkaClient) isUnmirrored(ctx context.Context, id string) bool {
+	server, err := k.identify(ctx, id)
+	return err == nil && (server.Mode == ownership.Off.String() || server.Mode == ownership.ImportOffsets.String())
+}
