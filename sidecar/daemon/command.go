@@ -60,12 +60,12 @@ func startError(name string, err error) error {
 	return exit.WithCode(code, fmt.Errorf("cannot start command %q: %w", name, err))
 }
 
-// start starts the child with the sidecar's addresses in its environment.
+// start starts the child with the sidecar's addresses in its environment, and without its secrets.
 func (c *Command) start(s *Sidecar) error {
 	if c == nil || c.exited != nil {
 		return nil // no child, or it is still running after a sidecar restart
 	}
-	c.Env = append(os.Environ(),
+	c.Env = append(s.config.ChildEnviron(os.Environ()),
 		"OFFSET_SIDECAR_LISTEN="+s.Addr(),
 		"OFFSET_SIDECAR_HTTP="+addrOf(s.healthListener),
 		"OFFSET_SIDECAR_ADMIN="+addrOf(s.adminListener))

@@ -65,6 +65,8 @@ type credentials struct {
 	digest     [sha256.Size]byte
 	files      []string
 
+	secretVariables []string
+
 	// The rest is unset for a login with a password.
 	check        func(ctx context.Context, broker string) (validity, error) // obtains a token, a ticket or AWS credentials
 	rejectionFix string

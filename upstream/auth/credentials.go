@@ -18,6 +18,8 @@ type clientConfig struct {
 	digest hash.Hash // over all files read, to detect changes
 	paths  []string  // files and directories that the properties refer to
 	err    error     // first error from expanding a value
+
+	secretVariables []string // see Config.SecretVariables
 }
 
 // readCredentials reads a properties file and the files that it refers to.
@@ -35,6 +37,8 @@ func readCredentials(path string) (*credentials, error) {
 		return nil, err
 	}
 	creds.digest, creds.files = [sha256.Size]byte(c.digest.Sum(nil)), c.paths
+	c.findSecretVariables()
+	creds.secretVariables = c.secretVariables
 	return creds, nil
 }
 

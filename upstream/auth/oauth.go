@@ -164,7 +164,7 @@ func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) 
 // strimziOption looks up an option in Strimzi's order: the environment variable OAUTH_CLIENT_ID, the environment
 // variable oauth.client.id, and then sasl.jaas.config.
 func strimziOption(jaas map[string]string, key string) (value string, set bool) {
-	for _, name := range []string{strings.ToUpper(strings.ReplaceAll(key, ".", "_")), key} {
+	for _, name := range strimziVariables(key) {
 		if value, set = os.LookupEnv(name); set {
 			return value, true
 		}
@@ -176,6 +176,7 @@ func strimziOption(jaas map[string]string, key string) (value string, set bool) 
 // strimziTokens follows the oauth.* options of Strimzi's handler.
 func (c *clientConfig) strimziTokens(jaas map[string]string) (tokenSource, error) {
 	option := func(name string) string {
+		c.noteStrimziOption("oauth." + name)
 		value, _ := strimziOption(jaas, "oauth."+name)
 		return value
 	}

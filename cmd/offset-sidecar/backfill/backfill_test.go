@@ -77,7 +77,9 @@ func program(out io.Writer, env []string) *subcommand.Program {
 func expectRun(t *testing.T, args []string, wantCode int, wants ...string) string {
 	t.Helper()
 	var out syncbuf.Buffer
-	env := []string{"OFFSET_SIDECAR_UPSTREAM_OFFSETS=passthrough", "OFFSET_SIDECAR_DATA_DIR=/dev/null"}
+	env := []string{
+		"OFFSET_SIDECAR_UPSTREAM_OFFSETS=passthrough", "OFFSET_SIDECAR_DATA_DIR=/dev/null", "OFFSET_SIDECAR_JOIN_TOKEN=hunter2",
+	}
 	code := program(&out, env).Run(append([]string{"offset-sidecar", "backfill"}, args...))
 
 	isMissing := func(want string) bool { return !strings.Contains(out.String(), want) }
@@ -204,4 +206,11 @@ func TestOutputOfWorkersIsMergedByLine(t *testing.T) {
 	if want := "[worker 0] one\n[worker 1] other\n[worker 0] two\n[worker 0] three\n"; out.String() != want {
 		t.Errorf("got %q, want %q", out.String(), want)
 	}
+}
+
+func TestCopiesGetNoJoinToken(t *testing.T) {
+	addr, _ := startKafka(t)
+	path := writeRange(t, rangefile.Range{Topic: "orders", Start: 5, Stop: 15})
+	const script = `echo "copy $OFFSET_SIDECAR_WORKER has the token [$OFFSET_SIDECAR_JOIN_TOKEN]"; exec "$0" application`
+	expectRun(t, scriptArgs(path, addr, script), 0, "copy 0 has the token []")
 }

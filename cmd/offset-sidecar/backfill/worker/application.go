@@ -22,7 +22,7 @@ type application struct {
 	worst  part.Exit // of the processes that have been reaped
 }
 
-func startApplication(c *subcommand.Invocation, command []string, sidecar Sidecar) (*application, error) {
+func startApplication(c *subcommand.Invocation, command, environ []string, sidecar Sidecar) (*application, error) {
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stdin = os.Stdin
 	cmd.Stdout = c.Stdout
@@ -30,7 +30,7 @@ func startApplication(c *subcommand.Invocation, command []string, sidecar Sideca
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	bindToWorker(cmd.SysProcAttr)
 
-	cmd.Env = append(c.Environ(),
+	cmd.Env = append(environ,
 		"OFFSET_SIDECAR_LISTEN="+sidecar.Addr(), "OFFSET_SIDECAR_HTTP="+sidecar.HTTPAddr(), "OFFSET_SIDECAR_ADMIN=off")
 	for _, name := range settings.BootstrapEnvVars {
 		cmd.Env = append(cmd.Env, name+"="+settings.DialAddr(sidecar.Addr()))

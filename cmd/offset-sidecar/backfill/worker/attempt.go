@@ -205,7 +205,7 @@ func (a *attempt) prepareGroup(ctx context.Context) error {
 func (a *attempt) runWithChild(ctx context.Context, c *subcommand.Invocation) error {
 	if !a.status.Phase.IsFinal() {
 		var err error
-		a.application, err = startApplication(c, a.command, a.sidecar)
+		a.application, err = startApplication(c, a.command, a.config.ChildEnviron(c.Environ()), a.sidecar)
 		a.filter.FailOn("starting the application", err)
 		a.report()
 	}
