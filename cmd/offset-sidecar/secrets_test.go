@@ -1,11 +1,13 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 )
 
@@ -33,14 +35,17 @@ func plainLogin(t *testing.T, user, password string) string {
 		"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username="+user+"\nsasl.password="+password+"\n")
 }
 
-func TestSharingALoginBeyondLoopbackIsLogged(t *testing.T) {
+func TestSharingALoginBeyondLoopbackMustBeAskedFor(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		login := []string{"--upstream-config", plainLogin(t, "app", "secret")}
 		open := []string{"--listen", "0.0.0.0:0", "--advertise-clients", "127.0.0.1"}
+		shared := slices.Concat(open, login)
+		expectError(t, nil, exit.Usage, "--client-acls off", append(standaloneArgs(t), shared...)...)
+
 		for _, c := range []struct {
 			args []string
 			want bool
-		}{{login, false}, {open, false}, {append(open, login...), true}} {
+		}{{login, false}, {open, false}, {append(shared, "--client-acls", "off"), true}} {
 			i, _ := run(t, t.TempDir(), []string{"127.0.0.1:1"}, c.args...)
 			if log := i.Stderr.String(); strings.Contains(log, "--listen is not on loopback") != c.want {
 				t.Errorf("%v: want a warning: %v; log:\n%s", c.args, c.want, log)
@@ -53,5 +58,27 @@ func TestUnknownKeyDoesNotShowItsValue(t *testing.T) {
 	_, _, stderr := call(t, nil, "config", "print", "--config", cmdtest.File(t, "c.yaml", "join-token=hunter2:\n"))
 	if !strings.Contains(stderr, "unknown key") || strings.Contains(stderr, "hunter2") {
 		t.Error(stderr)
+	}
+}
+
+func TestChildGetsNoneOfTheSidecarsSecrets(t *testing.T) {
+	login := cmdtest.File(t, "client.properties", "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"+
+		"sasl.username=${env:KAFKA_USER}\nsasl.password=${env:KAFKA_PASSWORD}\nconfig.providers=env\n"+
+		"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n")
+	env := []string{
+		"OFFSET_SIDECAR_JOIN_TOKEN=hunter2, the join token", "OFFSET_SIDECAR_UPSTREAM_CONFIG=" + login,
+		"KAFKA_USER=app", "KAFKA_PASSWORD=hunter2",
+	}
+	for _, variable := range env {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Setenv(name, value)
+	}
+
+	code, stdout, stderr := call(t, env, standaloneArgs(t, "--", "env")...)
+	if code != 0 || !strings.Contains(stdout, "KAFKA_USER=app") || !strings.Contains(stdout, "OFFSET_SIDECAR_ADMIN=") {
+		t.Fatalf("exit code %d, and the child lacks a variable that is no secret: %s", code, stderr)
+	}
+	if strings.Contains(stdout, "hunter2") || strings.Contains(stdout, login) {
+		t.Error("the child has got a secret, or the login's file")
 	}
 }

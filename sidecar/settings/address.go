@@ -103,8 +103,13 @@ func (c *Config) ExposesLogin() bool {
 	if c.Proxy.CheckACLs {
 		return false
 	}
+	return c.ListensBeyondLoopback() && c.Upstream.Security.HasCredentials()
+}
+
+// ListensBeyondLoopback reports whether other hosts can reach --listen. Without a host, it binds loopback.
+func (c *Config) ListensBeyondLoopback() bool {
 	host, _, _ := net.SplitHostPort(c.Proxy.Listen)
-	return host != "" && !IsLoopback(host) && c.Upstream.Security.HasCredentials() // --listen :PORT binds loopback
+	return host != "" && !IsLoopback(host)
 }
 
 // PortOf returns the port of addr, or "" if it has none.

@@ -337,9 +337,14 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 	return c.validatePorts()
 }
 
-// validateClientACLs rejects settings with which --client-acls upstream could be bypassed or cannot work.
+// validateClientACLs rejects settings with which --client-acls upstream could be bypassed or cannot work. It also
+// rejects lending the login to other hosts by default.
 func (c *Config) validateClientACLs() error {
 	switch p := &c.Peers; {
+	case c.ExposesLogin() && !c.IsSet("client-acls"):
+		return fmt.Errorf("--listen %s is not on loopback, so anyone who can connect would use the sidecar's upstream "+
+			"login: listen on 127.0.0.1, or make clients log in with --client-acls upstream, "+
+			"or accept that with --client-acls off", c.Proxy.Listen)
 	case !c.Proxy.CheckACLs:
 	case p.Token == "" && !p.mutualTLS():
 		return fmt.Errorf("--client-acls upstream needs authenticated peers, even on loopback, because requests to " +

@@ -116,7 +116,7 @@ var All = []Setting{
 		set:   func(c *Config, v string) error { c.Proxy.KeyFile = v; return nil }},
 	{Name: "client-acls", Default: "off", Arg: "off|upstream", excludedFrom: []string{"dev"},
 		Usage: "off lets any client act with the sidecar's permissions; upstream makes clients log in, and applies " +
-			"the upstream cluster's ACLs to their groups and offsets",
+			"the upstream cluster's ACLs to their groups and offsets; required with a login if --listen is not on loopback",
 		set: func(c *Config, v string) error {
 			c.Proxy.CheckACLs = v == "upstream"
 			return OneOf(v, "off", "upstream")

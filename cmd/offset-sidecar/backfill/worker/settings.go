@@ -13,7 +13,7 @@ import (
 var SharedSettings = []string{"upstream", "upstream-config", "max-drain", "log-level", "log-format"}
 
 // listenSettings are read only from flags.
-var listenSettings = []string{"listen", "http", "advertise-clients", "listen-cert", "listen-key"}
+var listenSettings = []string{"listen", "http", "advertise-clients", "listen-cert", "listen-key", "client-acls"}
 
 // privateSettings replace the defaults of 'run'.
 var privateSettings = map[string]string{
@@ -53,6 +53,9 @@ func LoadSettings(c *subcommand.Invocation) (*settings.Config, error) {
 	config.Net = c.Net
 	config.Peers = settings.PeersConfig{}
 
+	if config.Proxy.CheckACLs {
+		return nil, c.UsageError("--client-acls upstream: a worker cannot check its clients, so listen on 127.0.0.1")
+	}
 	if len(config.Upstream.Seeds) == 0 {
 		return nil, c.UsageError("--upstream is missing: set it to the Kafka brokers, as in --upstream kafka:9092")
 	}

@@ -135,7 +135,7 @@ func (d *doctor) runChecks(ctx context.Context) {
 	} else {
 		d.ok("settings", "valid%s", d.settingsOriginNote())
 	}
-	if d.config.ExposesLogin() {
+	if d.config.ExposesLogin() && d.config.IsSet("client-acls") {
 		d.warn("settings", settings.ExposedLoginHint,
 			"--listen %s is not on loopback: anyone who can connect uses the sidecar's upstream login",
 			d.config.Proxy.Listen)

@@ -70,7 +70,10 @@ func settingsOf(s *status.Sidecar) settings.Source {
 		From: func(*settings.Setting) string { return originRunningSidecar },
 		Get: func(of *settings.Setting) (string, bool) {
 			v := s.Settings[of.Name]
-			return v, v != "" && v != of.DefaultFor("run")
+
+			// Beyond loopback, a sidecar with a login needs this setting even with its default value.
+			mayBeStated := of.Name == "client-acls" && !strings.HasPrefix(s.Listen, "127.")
+			return v, v != "" && (v != of.DefaultFor("run") || mayBeStated)
 		},
 	}
 }
