@@ -100,7 +100,7 @@ func TestChartRewiresApplicationAndKeepsItsVolumes(t *testing.T) {
 	a := newApp(t)
 	a.kubectl("label", "namespace", a.namespace, "pod-security.kubernetes.io/enforce-")
 	a.kubectl("create", "secret", "generic", "login", "--from-literal=client.properties=")
-	a.installChart("--set", "upstreamSecret=login")
+	a.installChart("--set", "upstreamSecret=login,rewire.variables={KAFKA_BOOTSTRAP_SERVERS,KAFKA_BROKERS}")
 	spec, err := a.admit("offset-sidecar/cluster: "+a.name, `{
   automountServiceAccountToken: false,
   initContainers: [{name: wait, image: i, command: [sh, -c, "wait kafka.default.svc:9092 db:5432"]}],
@@ -136,20 +136,42 @@ func TestChartRewiresApplicationAndKeepsItsVolumes(t *testing.T) {
 	}
 }
 
+func TestChartRedirectsAndSharesNothingOnAGuess(t *testing.T) {
+	a := newApp(t)
+	a.kubectl("label", "namespace", a.namespace, "pod-security.kubernetes.io/enforce-")
+	a.kubectl("create", "secret", "generic", "login", "--from-literal=client.properties=")
+	a.installChart("--set", "upstreamSecret=login")
+	label := "offset-sidecar/cluster: " + a.name
+
+	spec, err := a.admit(label, `{containers: [{name: a, image: i, envFrom: [{secretRef: {name: s}}], env: [
+  {name: KAFKA_BROKERS, value: "kafka-staging:9092"},
+  {name: KAFKA_BOOTSTRAP_SERVERS, valueFrom: {secretKeyRef: {name: s, key: k}}}]}]}`)
+	check(t, err)
+	if env := fmt.Sprint(spec.Containers[0]["env"]); strings.Contains(env, "127.0.0.1") {
+		t.Errorf("an address that may be another cluster's was replaced: %s", env)
+	}
+
+	_, err = a.admit(label, "{hostNetwork: true, containers: [{name: a, image: i}]}")
+	if err == nil || !strings.Contains(err.Error(), "could use the sidecar's Kafka login") {
+		t.Errorf("a pod with hostNetwork returned %v", err)
+	}
+}
+
 func TestChartNamesTheCauseOfBadInput(t *testing.T) {
 	a := newApp(t)
 	a.kubectl("create", "quota", "cpu", "--hard=limits.cpu=4")
 	for flags, want := range map[string]string{
-		"install --set resources.limits.cpu=":                              "the ResourceQuota cpu rejects pods",
-		"install --set upstream=":                                          "upstream is missing",
-		"install --set upstream=kafka":                                     `"kafka" is not HOST:PORT`,
-		"install --set image=":                                             "image is missing",
-		"install --set upstraem=x":                                         "upstraem",
-		"install --set joinTokenSecret=token":                              "no Secret token with the key join-token",
-		"install --set upstreamSecret=login":                               "no Secret login with the key client.",
-		"install --set podMonitor.enabled=true":                            "install the Prometheus Operator",
-		"template --kube-version 1.28.0":                                   "no native sidecar containers",
-		"template --kube-version 1.33.0 --api-versions apps/v1/Deployment": "does not serve MutatingAdmissionPolicy",
+		"install --set resources.limits.cpu=":   "the ResourceQuota cpu rejects pods",
+		"install --set upstream=":               "upstream is missing",
+		"install --set upstream=kafka":          `"kafka" is not HOST:PORT`,
+		"install --set image=":                  "image is missing",
+		"install --set upstraem=x":              "upstraem",
+		"install --set joinTokenSecret=token":   "no Secret token with the key join-token",
+		"install --set upstreamSecret=login":    "no Secret login with the key client.",
+		"install --set podMonitor.enabled=true": "install the Prometheus Operator",
+		"template":                              "set networkPolicy.defaultDeny",
+		"template --kube-version 1.28.0":        "no native sidecar containers",
+		"template --kube-version 1.33.0 --api-versions apps/v1/Deployment --set networkPolicy.enabled=false": "does not serve MutatingAdmissionPolicy",
 	} {
 		args := strings.Fields(flags)
 		_, err := a.try("", "helm", append([]string{args[0], "orders", examples + "/chart", "-n", a.namespace,
@@ -255,7 +277,9 @@ func TestChartRendersForOtherPlatforms(t *testing.T) {
 		{"-s templates/hook.yaml", "linkerd.io/inject: disabled", true},
 		{"-s templates/hook.yaml", `sidecar.istio.io/inject: "false"`, true},
 		{"", "kind: NetworkPolicy", true},
-		{"", "networkPolicy.defaultDeny", true},
+		{"", "endPort", false},
+		{"", "--require-import", false},
+		{"--set requireImport=false", "--require-import=false", true},
 		{"--set networkPolicy.defaultDeny=none", "endPort: 65535", true},
 		{"--set ipv6Only=true", "localhost:19092", true},
 		{"--set ipv6Only=true", "127.0.0.1:19092", false},
@@ -264,7 +288,8 @@ func TestChartRendersForOtherPlatforms(t *testing.T) {
 		{"--set livenessProbe.enabled=true", "/livez?consumers", true},
 	} {
 		out, err := exec.Command("helm", append([]string{"template", "orders", examples + "/chart",
-			"--set", "upstream=kafka:9092,image=i,anchors.enabled=true"}, strings.Fields(c.flags)...)...).Output()
+			"--set", "upstream=kafka:9092,image=i,anchors.enabled=true,networkPolicy.defaultDeny=ingress"},
+			strings.Fields(c.flags)...)...).Output()
 		if err != nil || strings.Contains(string(out), c.text) != c.want {
 			t.Errorf("helm template %s: error %v, want the presence of %q to be %v", c.flags, err, c.text, c.want)
 		}
@@ -294,7 +319,7 @@ func TestChartAdaptsToThePod(t *testing.T) {
 	const args = `args: ["` + upstream + `"]`
 	for _, c := range []struct{ labels, containers, want string }{
 		{"", "{name: linkerd-proxy}, {name: a}, {name: logs}", "[a]"},
-		{"", "{name: logs}, {name: a, " + args + "}, {name: b, env: [{value: k, name: KAFKA_BROKERS}]}", "[a b]"},
+		{"", "{name: logs}, {name: a, " + args + "}, {name: b, env: [{value: '" + upstream + "', name: KAFKA_BROKERS}]}", "[a b]"},
 		{"", "{name: logs}, {name: a, " + args + ", livenessProbe: {tcpSocket: {port: 80}}}", "[]"},
 		{`}, annotations: {offset-sidecar/consumers: "b, c"`, "{name: a, " + args + "}, {name: b}, {name: c}", "[b c]"},
 	} {

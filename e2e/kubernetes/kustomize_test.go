@@ -69,7 +69,7 @@ configMapGenerator: [{name: orders, behavior: merge, literals: [TOPIC=%[1]s, "KA
 		"staging-orders/kustomization.yaml": overlay(staging) + "namePrefix: staging-",
 		"orders-eu/kustomization.yaml":      overlay(production) + "nameSuffix: -eu",
 	})
-	r.writeComponent("--spread", "--disruption-budget", "--network-policy")
+	r.writeComponent("--spread", "--disruption-budget", "--default-deny=none")
 
 	for name, a := range map[string]*app{"staging-orders": staging, "orders-eu": production} {
 		a.name = base.name

@@ -189,7 +189,7 @@ func TestDefaultDenyNeedsNetworkPolicy(t *testing.T) {
 			}
 		}
 	}
-	a.lossless("add the policy", 3, func() { a.rollOut(a.manifest(current, a.deployment(), "--network-policy")) })
+	a.lossless("add the policy", 3, func() { a.rollOut(a.manifest(current, a.deployment(), "--default-deny=ingress")) })
 }
 
 func TestQuotaOnCPULimits(t *testing.T) {

@@ -67,7 +67,7 @@ func TestManifestsMatchKubernetesSchemas(t *testing.T) {
 			version, kind, spec))
 		out, err := exec.CommandContext(rig.Context(t), bin, "manifest", file,
 			"--full", "--rewire", "--upstream", "kafka:9092", "--join-token", "secret",
-			"--network-policy", "--disruption-budget", "--spread").Output()
+			"--assume-upstream", "--default-deny=none", "--disruption-budget", "--spread").Output()
 		rig.Check(t, err)
 		files = append(files, save(kind+".yaml", string(out)))
 	}

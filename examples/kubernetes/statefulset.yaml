@@ -39,7 +39,6 @@ spec:
             - --join=orders-sidecars
             - --bootstrap-expect=3 # used only when the cluster first starts
             - --http=:19090
-            - --require-import
           ports: [{name: sidecar-metrics, containerPort: 19090}]
           env:
             - name: POD_NAME
@@ -125,30 +124,3 @@ spec:
   selector:
     matchLabels: {offset-sidecar/cluster: orders}
     matchExpressions: [{key: batch.kubernetes.io/job-name, operator: DoesNotExist}]
----
-# Admits only the sidecars to the peer ports.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: orders-sidecars
-spec:
-  podSelector:
-    matchLabels: {app: orders}
-  policyTypes: [Ingress]
-  ingress:
-    - from:
-        - podSelector:
-            matchLabels: {app: orders}
-        - podSelector: # other workloads that share these sidecars
-            matchLabels: {offset-sidecar/cluster: orders}
-      ports:
-        - {port: 7946}
-        - {port: 7946, protocol: UDP}
-        - {port: 7947}
-    - ports: # All other ports stay open. If other policies restrict these pods, keep only the metrics port, 19090.
-        # If your network plugin ignores endPort, delete this policy, or it closes the application's own ports.
-        - {port: 1, endPort: 7945}
-        - {port: 1, endPort: 7945, protocol: UDP}
-        - {port: 7948, endPort: 65535}
-        - {port: 7948, endPort: 65535, protocol: UDP}
-        - {protocol: SCTP}

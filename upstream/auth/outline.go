@@ -17,6 +17,9 @@ type Outline struct {
 	// Protocol, Mechanism and User are empty if the file lacks them, and Unknown if only that machine has their values.
 	Protocol, Mechanism, User string
 
+	// MayHaveCredentials is false if the file is known to have neither a SASL login nor a client certificate.
+	MayHaveCredentials bool
+
 	Variables []string // the names of environment variables
 	Files     []File
 }
@@ -72,6 +75,8 @@ func ReadOutline(path string, getenv func(name string) string) (*Outline, error)
 			return nil, err
 		}
 	}
+	hasKey := o.config.get("ssl.keystore.location", "ssl.keystore.key", "ssl.key.location", "ssl.key.pem") != ""
+	o.MayHaveCredentials = o.MayUseSASL() || (o.MayUseTLS() && hasKey)
 	return &o.Outline, nil
 }
 

@@ -57,7 +57,7 @@ func TestBrokerAddressesAreFoundInVariablesAndFlags(t *testing.T) {
 		if regexp.MustCompile(`(?i)protocol|_PORT=`).MatchString(c.name + "=" + c.value) {
 			container += ", command: [--kafka-host, kafka]"
 		}
-		result := rewire(t, deployment("web", container), "kafka:9092,10.0.0.1:9092", login).succeeds()
+		result := rewire(t, deployment("web", container), "kafka:9092,10.0.0.1:9092", login, assumed).succeeds()
 		if got := result.pod("web", path...); got != cmp.Or(c.want, c.value) {
 			t.Errorf("%s=%s: got %s", c.name, c.value, got)
 		}
@@ -129,7 +129,7 @@ func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 		}
 	}
 	for _, full := range []string{"--full=false", "--full"} {
-		code, out, stderr = call(t, nil, "manifest", file, full, "--upstream", "kafka:9092", "--rewire", login)
+		code, out, stderr = call(t, nil, "manifest", file, full, "--upstream", "kafka:9092", "--rewire", login, assumed)
 		if code != 0 {
 			t.Fatal(stderr)
 		}
@@ -271,7 +271,7 @@ func expectRewired(t *testing.T, want map[string]any) {
 	}
 	file := cmdtest.File(t, "job.yaml", "{apiVersion: batch/v1, kind: Job, metadata: {name: j}, "+
 		"spec: {template: {spec: {containers: [{name: c, image: i, env: ["+env+"]}]}}}}")
-	code, out, stderr := call(t, nil, "manifest", file, "--full", "--rewire", "--upstream", "kafka:9092")
+	code, out, stderr := call(t, nil, "manifest", file, "--full", "--rewire", assumed, "--upstream", "kafka:9092")
 	if code != 0 {
 		t.Fatal(stderr)
 	}

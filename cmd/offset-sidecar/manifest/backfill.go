@@ -94,6 +94,9 @@ func printBackfill(c *subcommand.Invocation, file *manifestFile, config *setting
 	if !job.inheritsLogin() {
 		job.noteSecurity()
 	}
+	if err := job.checkGuesses(c.Bool("assume-upstream")); err != nil {
+		return exit.UsageError(err)
+	}
 	objects := job.objects()
 
 	paragraphs := []string{job.notes, render("backfill instructions", job)}

@@ -176,8 +176,9 @@ func assumeUpstream(workloads []*workload) error {
 	first := candidates[0]
 	for _, w := range workloads {
 		w.assignAddresses(slices.Concat(w.Upstream, first.addresses))
-		if len(similar) == 0 && slices.Contains(w.mentions, first) {
-			w.warn("no address matches --upstream. Check that this one is the same cluster:\n  %s", first)
+		if slices.Contains(w.mentions, first) && (len(similar) == 0 || w.rewires) {
+			w.guessIfRewired("no address matches --upstream, and this one may be another cluster:\n  %s\n"+
+				"Pass the application's own address in --upstream, or its variable in --upstream-from.", first)
 		}
 	}
 

@@ -2,7 +2,8 @@
 // patch or the whole input, or writes a Kustomize component.
 //
 // It only transforms YAML and never contacts a cluster. Its output is usually applied unread, so if the result is known
-// not to work, it prints nothing and fails with the command that would work. A mere suspicion becomes a note on stderr.
+// not to work, it prints nothing and fails with the command that would work. So it does if the result could reach
+// another Kafka cluster, or open a port, on a guess. Any other suspicion becomes a note on stderr.
 //
 // # Files
 //
@@ -14,6 +15,7 @@
 //	componentdir.go    its files, with component.tmpl
 //	componentnotes.go  what it may change in an overlay
 //	report.go          notes and warnings
+//	guesses.go         refusing to redirect the application, or to share its login, on a guess
 //	known.go           the table of the names, images and addresses that are recognized
 //	selection.go       which workloads get a sidecar
 //	workload.go        the sidecar's settings

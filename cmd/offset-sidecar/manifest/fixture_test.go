@@ -45,6 +45,9 @@ func loginFlag(t *testing.T, lines ...string) string {
 	return "--upstream-config=" + cmdtest.File(t, "client.properties", strings.Join(lines, "\n"))
 }
 
+// assumed lets a test rewire addresses that the input does not show to be the upstream cluster's.
+const assumed = "--assume-upstream"
+
 // outcome is the result of one run of 'manifest'.
 type outcome struct {
 	t              *testing.T

@@ -34,8 +34,8 @@ func TestHelmUserIsGivenHelmsCommand(t *testing.T) {
 	postRender(t, "", deployment("web", env("SEEDS=kafka:9092", "SECURITY_PROTOCOL=SSL")), "--upstream-from=SEEDS").
 		refuses(start, "--post-renderer-args=--upstream-config=web-sidecar.properties 7>&2\n").neverSays("--rewire")
 	postRender(t, "", withEnvFrom+brokersInMap, kafkaFlag).
-		succeeds(start, "--post-renderer-args=--upstream-from=SEEDS 7>&2\n", helmFlagsHint)
-	postRender(t, "", withEnvFrom, kafkaFlag).succeeds("are guesses", helmFlagsHint)
+		refuses(start, "--post-renderer-args=--upstream-from=SEEDS 7>&2\n", "--post-renderer-args=--assume-upstream")
+	postRender(t, "", withEnvFrom, kafkaFlag, assumed).succeeds("are guesses", helmFlagsHint)
 
 	shared := deployment("web", env("KAFKA_HOST=kafka", "KAFKA_PORT=9092", "SCHEMAS=http://$(KAFKA_HOST):8081"))
 	postRender(t, "", shared, kafkaFlag).refuses("--post-renderer-args=--rewire=false")

@@ -24,7 +24,7 @@ func folder(t *testing.T, files map[string]string) string {
 
 // rewirePaths is like rewire for existing files and folders.
 func rewirePaths(t *testing.T, paths ...string) outcome {
-	args := append([]string{"manifest", "--full", "--rewire", "--upstream=kafka:9092"}, paths...)
+	args := append([]string{"manifest", "--full", "--rewire", "--upstream=kafka:9092", assumed}, paths...)
 	code, stdout, stderr := call(t, nil, args...)
 	return outcome{t, code, stdout, stderr}
 }

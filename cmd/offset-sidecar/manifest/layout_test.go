@@ -96,7 +96,7 @@ func TestLayoutSurvivesAroundAnEntryThatIsRewritten(t *testing.T) {
 			"[- valueFrom: {secretKeyRef: {name: s}} name: KAFKA_BROKERS]"},
 	} {
 		in := strings.Replace(handWritten, c.old, c.next, 1)
-		out := generate(t, in, "--rewire")
+		out := generate(t, in, "--rewire", assumed)
 		expect(t, missingLines(strings.ReplaceAll(in, "kafka:9092", "127.0.0.1:19092"), out), c.lost)
 		if strings.Count(out, "# once") != strings.Count(in, "# once") {
 			t.Errorf("the comment is lost or repeated:\n%s", out)

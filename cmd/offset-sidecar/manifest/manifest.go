@@ -51,6 +51,8 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.StringFlag{Name: "upstream-from",
 			Usage: "take the brokers from the application's `VARIABLE` (or two, as in KAFKA_HOST:KAFKA_PORT), " +
 				"and so from its ConfigMap or Secret; --upstream then only lists more addresses to rewire"},
+		&cli.BoolFlag{Name: "assume-upstream", Usage: "accept that the input does not show whether the application " +
+			"uses the sidecar's Kafka cluster, in every environment"},
 		&cli.BoolFlag{Name: "fail-on-warning", Usage: "produce no result if there is a warning"},
 		&cli.BoolFlag{Name: "rewire", Usage: "replace upstream addresses in the application's environment and " +
 			"arguments with the sidecar's; by default they are only listed"},
@@ -69,9 +71,9 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.BoolFlag{Name: "spread", Usage: "spread the pods across nodes, unless they have spread constraints"},
 		&cli.BoolFlag{Name: "disruption-budget", Usage: "with --full or --component, add a PodDisruptionBudget"},
 		&cli.BoolFlag{Name: "network-policy",
-			Usage: "with --full or --component, add a NetworkPolicy for the peer ports"},
-		&cli.StringFlag{Name: "default-deny", Usage: "add a NetworkPolicy that opens only what the sidecars need, " +
-			"where other policies deny this `TRAFFIC`: ingress, egress or both"},
+			Usage: "with --full or --component, add a NetworkPolicy for the peer ports, if --default-deny is set too"},
+		&cli.StringFlag{Name: "default-deny", Usage: "add a NetworkPolicy for pods whose other policies deny this " +
+			"`TRAFFIC`: none, ingress, egress or both; with none and egress, it opens all ports but the peer ports"},
 	}
 	return p.NewCommand("manifest [FILE|FOLDER|-]...",
 		"print a patch that adds the sidecar to a Deployment, StatefulSet, DaemonSet, Job, CronJob or Argo Rollout",
@@ -239,6 +241,12 @@ func (w *workload) prepare(c *subcommand.Invocation, config *settings.Config, lo
 	if err := w.checkUpstream(); err != nil {
 		return err
 	}
+	if err := w.checkLoginStaysInPod(config.ListensBeyondLoopback(), config.IsSet("client-acls")); err != nil {
+		return err
+	}
+	if err := w.checkNetworkPolicies(c.Bool("network-policy")); err != nil {
+		return err
+	}
 	if w.rewires {
 		if err := w.checkRewiring(); err != nil {
 			return err
@@ -255,7 +263,7 @@ func (w *workload) prepare(c *subcommand.Invocation, config *settings.Config, lo
 	w.noteFixedValues()
 	w.noteSecurity()
 	w.noteNeighbours()
-	return nil
+	return w.checkGuesses(c.Bool("assume-upstream"))
 }
 
 // addSidecar returns the workload's patch. With --full, it also makes those changes in the input.

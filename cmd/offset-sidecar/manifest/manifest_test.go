@@ -54,15 +54,6 @@ func TestAutoRecoverIsOnUnlessDisabled(t *testing.T) {
 	}
 }
 
-func TestImportIsRequiredUnlessDisabledOrPointless(t *testing.T) {
-	args := []string{"manifest", cmdtest.File(t, "web.yaml", bare), "--upstream", "kafka:9092", "--bootstrap-expect=3"}
-	for flag, want := range map[string]bool{"--cluster=orders": true, "--require-import=false": false, "--upstream-offsets=off": false} {
-		if code, out, errOut := call(t, nil, append(args, flag)...); code != 0 || strings.Contains(out, "- --require-import\n") != want {
-			t.Errorf("with %s: exit code %d, want --require-import to be %v in:\n%s%s", flag, code, want, out, errOut)
-		}
-	}
-}
-
 // object is a decoded Kubernetes object.
 type object map[string]any
 
@@ -177,7 +168,7 @@ func TestManifestLeavesExamplesUnchanged(t *testing.T) {
 		file, kind string
 		flags      []string
 	}{
-		{"deployment.yaml", "", []string{"--network-policy", "--disruption-budget", "--spread"}},
+		{"deployment.yaml", "", []string{"--disruption-budget", "--spread"}},
 		{"anchors.yaml", "Deployment", []string{"--role", "client", "--join", "orders-sidecars"}},
 	} {
 		content := readExample(t, c.file)

@@ -119,7 +119,6 @@ func (w *workload) brokersBehind(m *mention) string {
 
 // noteNeighbours adds a line for each thing in the input that the sidecar affects, or that gets in its way.
 func (w *workload) noteNeighbours() {
-	w.noteNetworkPolicies()
 	w.noteDapr()
 	w.noteCPUScalers()
 
@@ -139,8 +138,14 @@ func (w *workload) noteNeighbours() {
 	}
 }
 
-// noteNetworkPolicies warns if the input's policies restrict traffic that --default-deny does not name.
-func (w *workload) noteNetworkPolicies() {
+// checkNetworkPolicies returns an error if the sidecars' policy would open ports that one in the input has closed. It
+// warns about other traffic that --default-deny does not name.
+func (w *workload) checkNetworkPolicies(wantsPolicy bool) error {
+	if w.Peers && wantsPolicy && !w.Policy {
+		w.warn("no NetworkPolicy was added, because it could open ports that your other policies have closed. " +
+			"Say which traffic they deny for these pods: --default-deny none, ingress, egress or both.")
+	}
+
 	var names []string
 	denied := map[string]bool{}
 	for _, policy := range w.objectsOfKind("NetworkPolicy") {
@@ -165,18 +170,27 @@ func (w *workload) noteNetworkPolicies() {
 	directions := filter([]string{"ingress", "egress"}, func(direction string) bool { return denied[direction] })
 	isBlocked := slices.ContainsFunc(directions, func(direction string) bool { return !w.Denied[direction] })
 	if !w.Peers || !isBlocked {
-		return
+		return nil
 	}
 	traffic := directions[0]
 	if len(directions) > 1 {
 		traffic = "both"
 	}
+	if w.Policy && denied["ingress"] && !w.Denied["ingress"] {
+		if w.Denied["egress"] {
+			traffic = "both"
+		}
+		return fmt.Errorf("the sidecars' NetworkPolicy would open the ports of %s that the NetworkPolicy %s has closed. "+
+			"Run:\n  %s", w, strings.Join(names, " or "), w.command.with("default-deny", traffic))
+	}
+
 	flags := "--default-deny " + traffic
 	if !w.Component && !w.IsForHelm() {
 		flags = "--full " + flags
 	}
 	w.warn("the NetworkPolicy %s may keep the sidecars from reaching each other. Pass %s.",
 		strings.Join(names, " or "), flags)
+	return nil
 }
 
 // mayBeSelectedBy reports whether the pods have a selector's matchLabels. It does not evaluate matchExpressions.

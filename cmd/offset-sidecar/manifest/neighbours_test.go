@@ -32,7 +32,7 @@ func TestKEDAKeepsTheBrokersAddress(t *testing.T) {
 		env("KAFKA_URL=127.0.0.1:19092"):             "map[bootstrapServers:kafka.shop:9092]",
 		env("KAFKA_URL=audit:9092", "IN=kafka:9092"): "map[bootstrapServersFromEnv:KAFKA_URL]",
 	} {
-		all := objects(t, generate(t, deployment("web", variables)+scaler, "--rewire"))
+		all := objects(t, generate(t, deployment("web", variables)+scaler, "--rewire", assumed))
 		expect(t, all["ScaledObject lag"].at("spec", "triggers", 0, "metadata"), want)
 	}
 
@@ -52,7 +52,7 @@ func TestNeighboursGetOneLineEach(t *testing.T) {
 		{policy("{podSelector: {}, policyTypes: [Ingress, Egress]}"), "--default-deny=ingress", "--default-deny both."},
 		{policy("{podSelector: {}}"), "--default-deny=ingress", ""},
 		{policy("{podSelector: {matchLabels: {app: db}}}"), "", ""},
-		{client, "--network-policy", "endPort"},
+		{client, "--default-deny=none", "endPort"},
 		{annotate(client, "dapr.io/enabled: 'true'") + component, "", "Dapr Component bus"},
 		{client + component, "", ""},
 		{deployment("web", "image: w", "hostNetwork: true"), "", "hostNetwork"},

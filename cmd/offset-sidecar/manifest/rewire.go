@@ -274,7 +274,7 @@ func (w *workload) noteUncertainChanges() {
 		return m.setting.hidden && !m.isGuess() && !w.upstreamFrom.include(m.setting)
 	})
 	if len(hidden) > 0 && len(addresses) > 1 {
-		w.warn("these values cannot be read. If one is another cluster, add its ConfigMap or Secret "+
+		w.guessIfRewired("these values cannot be read. If one is another cluster, add its ConfigMap or Secret "+
 			"to the input:\n%s", listMentions(hidden))
 	}
 }

@@ -59,7 +59,7 @@ func TestRewireChangesOnlyTheUpstreamCluster(t *testing.T) {
 		t.Run(c.variables, func(t *testing.T) {
 			input := deployment("web", env(strings.Split(c.variables, "|")...))
 			for range 2 {
-				result := rewire(t, input, c.upstream, loginFlag(t, "security.protocol=SSL")).succeeds()
+				result := rewire(t, input, c.upstream, loginFlag(t, "security.protocol=SSL"), assumed).succeeds()
 				expect(t, result.values(), c.want)
 				input = result.stdout
 			}
@@ -71,7 +71,6 @@ func TestOtherClustersAreReported(t *testing.T) {
 	input := deployment("web",
 		env("IN=a:9092", "OUT_BOOTSTRAP_SERVERS=b:9093", "OUT_SECURITY_PROTOCOL=SSL", "DB=db:5432"))
 	rewire(t, input, "a:9092").succeeds("left alone", "OUT_BOOTSTRAP_SERVERS: b:9093\n").neverSays("db:5432")
-	rewire(t, client, "alias:9092").succeeds("no address matches --upstream", "kafka:9092 → 127.0.0.1:19092")
 }
 
 func TestAmbiguousClustersAreRefused(t *testing.T) {
@@ -128,14 +127,14 @@ func TestSecretsAreNeverCopied(t *testing.T) {
 func TestAddressAloneIsRewiredEvenFromASecret(t *testing.T) {
 	for _, data := range []string{"stringData: {KAFKA_URL: 'kafka:9092'}", "data: {KAFKA_URL: ZHVtbXk=}", "data: {}"} {
 		input := deployment("web", env("KAFKA_URL")) + document("Secret", "s", data)
-		expect(t, rewire(t, input, "kafka:9092").succeeds().values(), "SIDECAR")
+		expect(t, rewire(t, input, "kafka:9092", assumed).succeeds().values(), "SIDECAR")
 	}
 }
 
 func TestOverrideComesBeforeTheVariablesThatUseIt(t *testing.T) {
 	input := deployment("web", "envFrom: [configMapRef: {name: c}], "+env("OPTS=-b $(KAFKA_URL)")) +
 		document("ConfigMap", "c", "data: {KAFKA_URL: 'kafka:9092'}")
-	expect(t, rewire(t, input, "kafka:9092").succeeds().values(), "SIDECAR -b $(KAFKA_URL)")
+	expect(t, rewire(t, input, "kafka:9092", assumed).succeeds().values(), "SIDECAR -b $(KAFKA_URL)")
 }
 
 func TestAMatchAnywhereProtectsOtherClusters(t *testing.T) {
@@ -163,17 +162,17 @@ func TestIPv6OnlyPodsUseLocalhost(t *testing.T) {
 }
 
 func TestGuessedVariablesAreCalledGuesses(t *testing.T) {
-	rewire(t, withEnvFrom, "kafka:9092").succeeds("are guesses",
+	rewire(t, withEnvFrom, "kafka:9092", assumed).succeeds("are guesses",
 		"kubectl get configmap c -n shop -o yaml > web-live-config.yaml\n", "in.yaml web-live-config.yaml --full")
-	rewire(t, deployment("web", "envFrom: [secretRef: {name: s}]"), "kafka:9092").
+	rewire(t, deployment("web", "envFrom: [secretRef: {name: s}]"), "kafka:9092", assumed).
 		succeeds("are guesses", "the Secret s").neverSays("kubectl get")
-	rewire(t, withEnvFrom+brokersInMap, "kafka:9092").succeeds().neverSays("guess")
+	rewire(t, withEnvFrom+brokersInMap, "kafka:9092", assumed).succeeds().neverSays("guess")
 }
 
 func TestFailOnWarningPrintsNoResult(t *testing.T) {
 	const flag = "--fail-on-warning"
 	rewire(t, client, "kafka:9092", flag).succeeds()
-	rewire(t, withEnvFrom, "kafka:9092", flag).refuses("are guesses")
+	rewire(t, withEnvFrom, "kafka:9092", flag, assumed).refuses("are guesses")
 	rewire(t, bare, "kafka:9092", flag).refuses("No broker address found")
-	rewire(t, client, "kafka:9092", flag, "--network-policy").refuses("endPort")
+	rewire(t, client, "kafka:9092", flag, "--default-deny=none").refuses("endPort")
 }

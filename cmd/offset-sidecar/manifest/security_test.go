@@ -42,7 +42,7 @@ func TestSecuredKafkaNeedsUpstreamConfig(t *testing.T) {
 	} {
 		rewire(t, input, "kafka:9092").refuses(fix)
 		rewire(t, input, "kafka:9092", loginFlag(t)).refuses("has no security.protocol")
-		rewire(t, input, "kafka:9092", loginFlag(t, "security.protocol=PLAINTEXT")).succeeds()
+		rewire(t, input, "kafka:9092", loginFlag(t, "security.protocol=PLAINTEXT"), assumed).succeeds()
 	}
 
 	for upstream, want := range map[string]string{
@@ -104,7 +104,7 @@ func TestSidecarKeepsTheOriginalOfARewiredVariable(t *testing.T) {
 func TestLoginFindsVariablesInEnvFrom(t *testing.T) {
 	input := deployment("web", "envFrom: [{prefix: APP_, secretRef: {name: s}}]")
 	login := loginFlag(t, providers, plainLogin, "sasl.password=${env:APP_PASSWORD}")
-	result := rewire(t, input, "kafka:9092", login).succeeds()
+	result := rewire(t, input, "kafka:9092", login, assumed).succeeds()
 	expect(t, result.pod("web", "spec", "initContainers", 0, "envFrom"), "[map[prefix:APP_ secretRef:map[name:s]]]")
 
 	result = rewire(t, input+document("Secret", "s", "stringData: {PASSWORD: hunter2}"), "kafka:9092", login).succeeds()
@@ -178,7 +178,7 @@ func TestUserIsToldToChangeAProtocolThatIsOutOfReach(t *testing.T) {
 		deployment("web", env("SECURITY_PROTOCOL=SSL")):                        "SECURITY_PROTOCOL: SSL\n",
 		withMountedFile("bootstrap.servers=kafka:9092\nsecurity.protocol=SSL"): "SSL in web.yml",
 	} {
-		rewire(t, input, "kafka:9092", loginFlag(t, plainLogin)).succeeds("by hand to PLAINTEXT", want)
+		rewire(t, input, "kafka:9092", loginFlag(t, plainLogin), assumed).succeeds("by hand to PLAINTEXT", want)
 	}
 }
 

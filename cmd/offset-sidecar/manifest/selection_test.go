@@ -44,7 +44,7 @@ func TestClientsAreNotTakenForBrokers(t *testing.T) {
 		"envFrom: [configMapRef: {name: all}]",
 		env("KSQL_LISTENERS=http://0.0.0.0:8088", "KSQL_BOOTSTRAP_SERVERS=kafka:9092"),
 	} {
-		rewire(t, deployment("web", container)+shared, "kafka:9092").succeeds("Changed the application")
+		rewire(t, deployment("web", container)+shared, "kafka:9092", assumed).succeeds("Changed the application")
 	}
 }
 
@@ -57,7 +57,7 @@ func TestBystandersGetASidecarOnlyByName(t *testing.T) {
 		result := rewire(t, input, "kafka:9092").succeeds("only with --name: Deployment/other")
 		expect(t, result.pod("other", "spec", "initContainers"), "<nil>")
 
-		result = rewire(t, input, "kafka:9092", "--name", "other").succeeds()
+		result = rewire(t, input, "kafka:9092", "--name", "other", assumed).succeeds()
 		expect(t, result.pod("other", "spec", "initContainers", 0, "name"), "offset-sidecar")
 	}
 }

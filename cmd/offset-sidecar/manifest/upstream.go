@@ -168,7 +168,7 @@ func (w *workload) noteUpstreamVariable(s *setting, variables []*setting) {
 
 	for _, later := range hiddenSourcesOf(s.name, variables[slices.Index(variables, s):]) {
 		if !s.assumed && w.findSource(later.from) == nil {
-			w.warn("if %s overrides %s for the application, the sidecar reaches the wrong cluster. "+
+			w.guess("if %s overrides %s for the application, the sidecar reaches the wrong cluster. "+
 				"To settle that, define the variable in env, with valueFrom.", later.from, s.name)
 		}
 	}
@@ -213,7 +213,7 @@ func (w *workload) suggestVariables() string {
 	return "Name one of these, or use --upstream:\n" + strings.TrimSuffix(listMentions(brokers), "\n")
 }
 
-// noteFixedValues warns wherever the result stops following a ConfigMap or Secret, which may differ by environment.
+// noteFixedValues records a guess wherever the result stops following a ConfigMap or Secret, which may differ by environment.
 func (w *workload) noteFixedValues() {
 	references := filter(w.changes(), func(m *mention) bool { return m.setting.from.name != "" && !m.isProtocol() })
 	if w.upstreamFrom == nil {
@@ -228,12 +228,12 @@ func (w *workload) noteFixedValues() {
 		})
 	})
 	if len(unfollowed) > 0 {
-		w.warn("these get a fixed value that leads to the cluster of %s. Check that no environment needs another:\n%s",
+		w.guessIfRewired("these get a fixed value that leads to the cluster of %s, whatever an environment sets:\n%s",
 			w.upstreamFrom, listMentions(unfollowed))
 	}
 }
 
-// noteFixedUpstream warns if a literal --upstream could lead another environment to the wrong cluster.
+// noteFixedUpstream records a guess if a literal --upstream could lead another environment to the wrong cluster.
 func (w *workload) noteFixedUpstream(references []*mention) {
 	if len(references) == 0 && !w.Component && !w.followedVariable() {
 		return
@@ -255,7 +255,11 @@ func (w *workload) noteFixedUpstream(references []*mention) {
 		fix = "To follow the application's variable for the brokers, run:\n  " +
 			w.command.without("upstream").with("upstream-from", variables).String()
 	}
-	w.warn("--upstream is a literal, so %s will reach %s, whatever %s. %s", every, w.upstreamArgument(), whatever, fix)
+	record := w.guessIfRewired
+	if w.Component || w.followedVariable() {
+		record = w.guess
+	}
+	record("--upstream is a literal, so %s will reach %s, whatever %s. %s", every, w.upstreamArgument(), whatever, fix)
 }
 
 // brokersVariables returns a value for --upstream-from, or "" if no variable is known to hold just the brokers. It

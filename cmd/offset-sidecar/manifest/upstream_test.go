@@ -60,21 +60,21 @@ func TestBrokersInASecretAreCheckedButNotPrinted(t *testing.T) {
 	follow(t, result.stdout, "SEEDS").refuses("has a login, which it would lose")
 }
 
-func TestLiteralInPlaceOfAReferenceWarns(t *testing.T) {
+func TestLiteralInPlaceOfAReferenceIsRefused(t *testing.T) {
 	const warning = "every overlay or environment will reach kafka:9092"
-	rewire(t, withEnvFrom+brokersInMap, "kafka:9092").succeeds(warning, "--rewire --upstream-from SEEDS\n")
-	rewire(t, withEnvFrom, "kafka:9092").succeeds(warning, "each environment its own").neverSays("VARIABLE")
-	rewire(t, follow(t, withEnvFrom, "SEEDS").stdout, "kafka:9092").succeeds(warning, "--upstream-from SEEDS\n")
+	rewire(t, withEnvFrom+brokersInMap, "kafka:9092").refuses(warning, "--rewire --upstream-from SEEDS\n")
+	rewire(t, withEnvFrom, "kafka:9092").refuses(warning, "each environment its own").neverSays("VARIABLE")
+	rewire(t, follow(t, withEnvFrom, "SEEDS").stdout, "kafka:9092").refuses(warning, "--upstream-from SEEDS\n")
 	rewire(t, withEnvFrom+document("ConfigMap", "c", "data: {KAFKA_HOST: kafka, KAFKA_PORT: '9092'}"), "kafka:9092").
-		succeeds(warning, "--upstream-from KAFKA_HOST:KAFKA_PORT\n")
+		refuses(warning, "--upstream-from KAFKA_HOST:KAFKA_PORT\n")
 	for _, container := range []string{"args: ['--brokers=kafka:9092']", env("KAFKA_URL=PLAINTEXT://kafka:9092")} {
 		rewire(t, deployment("web", container), "kafka:9092", "--full=false", "--component", t.TempDir()).
-			succeeds(warning, "a component of its own").neverSays("--upstream-from")
+			refuses(warning, "a component of its own").neverSays("--upstream-from")
 	}
 	rewire(t, client, "kafka:9092").succeeds().neverSays(warning)
 
 	twoKeys := document("ConfigMap", "c", "data: {SEEDS: 'kafka:9092', AUDIT: 'kafka:9092'}")
-	follow(t, withEnvFrom+twoKeys, "SEEDS").succeeds("no environment needs another:\n  container web, AUDIT")
+	follow(t, withEnvFrom+twoKeys, "SEEDS").refuses("whatever an environment sets:\n  container web, AUDIT")
 }
 
 func TestWorkloadWithoutTheVariableGetsNoSidecar(t *testing.T) {
@@ -93,9 +93,9 @@ func TestKEDAGetsNoLiteralInPlaceOfAReference(t *testing.T) {
 	expect(t, follow(t, input, "SEEDS").succeeds().values(), "SIDECAR kafka:9092")
 }
 
-func TestUncertainUpstreamVariableWarns(t *testing.T) {
+func TestUncertainUpstreamVariableIsReported(t *testing.T) {
 	overridable := deployment("web", "envFrom: [configMapRef: {name: c}, secretRef: {name: s}]")
-	follow(t, overridable+brokersInMap, "SEEDS").succeeds("Warning: if the Secret s overrides SEEDS")
+	follow(t, overridable+brokersInMap, "SEEDS").refuses("if the Secret s overrides SEEDS")
 	final := deployment("web", "envFrom: [secretRef: {name: s}, configMapRef: {name: c}]")
 	follow(t, final+brokersInMap, "SEEDS").succeeds().neverSays("Warning")
 

@@ -56,6 +56,7 @@ type workload struct {
 	input        *manifestFile
 	object       *yaml.Node
 	mentions     []*mention
+	guesses      []string // see guess
 	report
 }
 
@@ -81,7 +82,7 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 	w.Full = c.Bool("full")
 	w.Component = c.String("component") != ""
 	w.addsProbe = c.Bool("liveness-probe")
-	w.Policy = c.Bool("network-policy") || deny != ""
+	w.Policy = deny != ""
 	w.Spread = c.Bool("spread") && nodeAt(w.spec(), "topologySpreadConstraints") == nil
 	hasScale := w.Kind == "Deployment" || w.Kind == "StatefulSet" || w.Kind == "Rollout"
 	w.Budget = c.Bool("disruption-budget") && hasScale
@@ -113,9 +114,9 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 	switch {
 	case !workloadName.MatchString(w.Name + w.Shared):
 		return fmt.Errorf("the workload's name %q or --share-sidecars %q is not a Kubernetes name", w.Name, w.Shared)
-	case deny != "" && !w.Denied["ingress"] && !w.Denied["egress"]:
-		return fmt.Errorf("--default-deny %s: expected ingress, egress or both", deny)
-	case !w.AddsObjects() && (w.Policy || c.Bool("disruption-budget")):
+	case !slices.Contains([]string{"", "none", "ingress", "egress", "both"}, deny):
+		return fmt.Errorf("--default-deny %s: expected none, ingress, egress or both", deny)
+	case !w.AddsObjects() && (w.Policy || c.Bool("network-policy") || c.Bool("disruption-budget")):
 		return fmt.Errorf("a patch cannot hold a NetworkPolicy or a PodDisruptionBudget: add --full")
 	}
 	return w.checkComponent()
@@ -147,9 +148,6 @@ func (w *workload) configure(config *settings.Config) error {
 	}
 	if w.StoresData {
 		values["data-dir"] = w.MountPath("data")
-	}
-	if config.Mirror.Modes.Any() && !config.IsSet("require-import") {
-		values["require-import"] = "true"
 	}
 	for _, addr := range config.Peers.Join {
 		if host, _, _ := net.SplitHostPort(addr); settings.IsLoopback(host) {
@@ -273,7 +271,7 @@ func (w *workload) loadAsInPod(values map[string]string) error {
 	w.InternalName = settings.InternalGroupPrefix + config.Cluster
 	w.HoldsLease = w.StoresData && config.Mirror.Modes.Any()
 	w.Elects = config.Peers.Arbiter || config.Peers.AutoRecover
-	w.requiresImport = w.HoldsLease && config.Mirror.RequireImport
+	w.requiresImport = w.HoldsLease
 	return config.Validate(true)
 }
 

@@ -55,7 +55,7 @@ func TestPodsThatCanOverlapJoinEachOther(t *testing.T) {
 		job("parallelism: 3, "):                            true,
 		job("podReplacementPolicy: TerminatingOrFailed, "): true,
 	} {
-		out := generate(t, in, "--network-policy", "--disruption-budget", "--spread")
+		out := generate(t, in, "--default-deny=none", "--disruption-budget", "--spread")
 		all := objects(t, out)
 		if strings.Contains(out, "--join=j-sidecars\n") != joins || all["PodDisruptionBudget j-sidecars"] != nil {
 			t.Errorf("joins should be %v, without a budget:\n%s", joins, out)
@@ -70,7 +70,7 @@ func TestPodsThatCanOverlapJoinEachOther(t *testing.T) {
 }
 
 func TestCanarySharesTheSidecarCluster(t *testing.T) {
-	flags := []string{"--share-sidecars", "web", "--join-token", "t", "--network-policy", "--disruption-budget"}
+	flags := []string{"--share-sidecars", "web", "--join-token", "t", "--default-deny=none", "--disruption-budget"}
 	canary := strings.NewReplacer("name: web,", "name: canary,", "app: web", "app: canary").Replace(bare)
 	out := generate(t, canary, flags...)
 	for _, want := range []string{"--cluster=web\n", "--join=web-sidecars,canary-sidecars\n", "web-sidecars, key"} {
@@ -92,7 +92,7 @@ func TestCanarySharesTheSidecarCluster(t *testing.T) {
 
 // Pods from before a rollout lack the label that 'manifest' adds.
 func TestSelectorsStillMatchOldPods(t *testing.T) {
-	all := objects(t, generate(t, bare, "--network-policy"))
+	all := objects(t, generate(t, bare, "--default-deny=none"))
 	expect(t, all["Deployment web"].at("spec", "selector", "matchLabels"), "map[app:web]")
 	expect(t, all["Service web-sidecars"].at("spec", "selector"), "map[app:web]")
 	expect(t, all["NetworkPolicy web-sidecars"].at("spec", "ingress", 0, "from", 0, "podSelector", "matchLabels"),

@@ -15,6 +15,7 @@ checkImage: true
 
 # An existing Secret with the upstream cluster's TLS and SASL settings under the key client.properties, and any files
 # that those refer to, such as a keytab and krb5.conf. It is mounted at /kafka. See docs/guides/logins.md#on-kubernetes.
+# Pods with hostNetwork would share that login with their node, so they are rejected unless extraArgs sets --client-acls.
 upstreamSecret: ""
 
 # An existing Secret with the key join-token. By default, the chart generates RELEASE-sidecars and keeps it through
@@ -33,8 +34,9 @@ rewire:
   # the application also uses another secured cluster, turn rewiring off.
   # More broker addresses to replace:
   addresses: []
-  # These variables are replaced whatever their value or source, and added to containers that have envFrom.
-  variables: [KAFKA_BOOTSTRAP_SERVERS, KAFKA_BROKERS, SPRING_KAFKA_BOOTSTRAP_SERVERS]
+  # These variables are replaced whatever their value or source, and added to containers that have envFrom. List the one
+  # for the brokers if it comes from a ConfigMap or Secret, once you have checked that it names the cluster of upstream.
+  variables: [] # [KAFKA_BOOTSTRAP_SERVERS]
 
 # Adds a liveness probe that restarts a stalled consumer. It goes to the containers in the pod annotation
 # offset-sidecar/consumers: "NAME,NAME", or else to those with the sidecar's address in their variables or arguments
@@ -83,7 +85,7 @@ networkPolicy:
   #   egress   Like none, but also lets the pods connect to their peers, to DNS and to the ports of upstream.
   #   both     ingress and egress.
   #   auto     Chooses from the namespace's policies at each install or upgrade. Without cluster access, as with
-  #            'helm template' and Argo CD, it is none, which opens ports that other policies have closed.
+  #            'helm template' and Argo CD, you must set one of the others.
   defaultDeny: auto
   # With none and egress, the policy needs port ranges to keep the application's own ports open. A network plugin that
   # ignores endPort closes them instead, so a new release leaves ingress unrestricted unless you set this. The join

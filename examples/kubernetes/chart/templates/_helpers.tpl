@@ -69,9 +69,8 @@ args:
   {{- end }}
   {{- end }}
   - --http=:{{ $ports.http }}
-  {{- $overridden := regexMatch "--require-import|REQUIRE_IMPORT|--upstream-offsets[= ]off[] ]" (toString (list .Values.extraArgs .Values.extraEnv)) }}
-  {{- if and (ne (toString .Values.requireImport) "false") (not $overridden) }}
-  - --require-import
+  {{- if eq (toString .Values.requireImport) "false" }}
+  - --require-import=false
   {{- end }}
   {{- range .Values.extraArgs }}
   - {{ quote . }}
@@ -225,12 +224,12 @@ A CEL expression for the new value of a variable or argument. It takes the chart
 {{- end }}
 
 {{/*
-networkPolicy.defaultDeny, with auto resolved, or "unknown" without cluster access. The policies of other sidecar
-clusters do not count.
+networkPolicy.defaultDeny, with auto resolved. The policies of other sidecar clusters do not count.
 */}}
 {{- define "sidecar.defaultDeny" -}}
 {{- if ne .Values.networkPolicy.defaultDeny "auto" }}{{ .Values.networkPolicy.defaultDeny }}
-{{- else if not (include "sidecar.connected" .) }}unknown
+{{- else if not (include "sidecar.connected" .) }}
+  {{- fail "without cluster access, as in 'helm template' and Argo CD, the chart cannot see which ports your network policies have closed: set networkPolicy.defaultDeny to the traffic that they restrict for the application's pods (none, ingress, egress or both), or set networkPolicy.enabled=false" }}
 {{- else }}
   {{- $all := dict }}{{ $some := dict }}
   {{- range (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace "").items }}

@@ -4,10 +4,6 @@
 {{- $ingress := or $ranges (has $denied (list "ingress" "both")) }}
 {{- $egress := has $denied (list "egress" "both") }}
 {{- if or $ingress $egress }}
-{{- if eq $denied "unknown" }}
-# WARNING: without cluster access, the chart cannot see other policies, so this one opens all ports but the peer ports.
-# In a default-deny namespace, set networkPolicy.defaultDeny to ingress, egress or both.
-{{- end }}
 {{- if $ranges }}
 # WARNING: a network plugin that ignores endPort closes the application's own ports. There, set networkPolicy.enabled=false.
 {{- end }}
