@@ -33,11 +33,10 @@ type conn struct {
 	in                frameReader
 	primary, fallback *upstreamConn
 	registration      registration
-	saslPassthrough   bool            // the client logged in itself, so only primary is authenticated as it
-	servedLocally     bool            // has sent a group request, or read the offsets topic
-	checkedGroups     map[string]bool // groups that a lookup has found safe to serve (nologin.go)
-	guarded           guardedTopic    // see lentlogin.go
-	acls              *clientACLs     // nil unless Config.CheckACLs is set; the pointer never changes
+	saslPassthrough   bool         // the client logged in itself, so only primary is authenticated as it
+	servedLocally     bool         // has sent a group request, or read the offsets topic
+	guarded           guardedTopic // see lentlogin.go
+	acls              *clientACLs  // nil unless Config.CheckACLs is set; the pointer never changes
 
 	noAckConn atomic.Pointer[upstreamConn] // carried the latest Produce with acks=0
 	shareConn atomic.Pointer[upstreamConn] // carries a share session (KIP-932); if it closes, so must the client

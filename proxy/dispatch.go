@@ -59,10 +59,11 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 		s.span = c.proxy.trace(h, q.body, c.session.client.Host, nil)
 	}
 
-	if admitted {
-		s.response, err = c.intercept(&q)
-	} else {
+	switch {
+	case !admitted:
 		s.response = c.overloadResponse(q.body)
+	case r == &viewRoute:
+		s.response, err = c.serveView(h, q.body.(*kmsg.IncrementalAlterConfigsRequest))
 	}
 	if err != nil {
 		s.failSpan()
@@ -111,24 +112,6 @@ func (c *conn) admitRequest(q *wholeRequest) (admitted bool, err error) {
 func (c *conn) freeAdmission(q *wholeRequest) {
 	c.proxy.admission.free(int64(q.admittedBytes))
 	q.admittedBytes = 0
-}
-
-// intercept serves views (view.go), and does the lookups for a client that has a login while the sidecar has none
-// (nologin.go). It returns no response if the request is to follow its route.
-func (c *conn) intercept(q *wholeRequest) (kmsg.Response, error) {
-	switch {
-	case q.route == &viewRoute:
-		return c.serveView(q.header, q.body.(*kmsg.IncrementalAlterConfigsRequest))
-	case q.route.action == local && c.checksGroups():
-		return c.findUpstreamCoordinator(q.header, q.body.(*kmsg.FindCoordinatorRequest))
-	case q.route.action == coordinate:
-		if groups := c.uncheckedGroups(q.body); len(groups) > 0 {
-			// A slow broker must not hold up the other clients.
-			c.freeAdmission(q)
-			return c.checkGroups(q.header, q.body, groups)
-		}
-	}
-	return nil, nil
 }
 
 // followRoute sends a decoded request to its destination, and pushes its slot.

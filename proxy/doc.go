@@ -24,8 +24,6 @@
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
 //     responded, and a rejection closes the connection (login.go).
 //   - A client that borrows the sidecar's login cannot fetch the upstream's __consumer_offsets (lentlogin.go).
-//   - If only the client has a login, its groups are looked up over its own connection, and those that are in use
-//     upstream are not served (nologin.go).
 //   - With Config.CheckACLs, a client must log in, and its requests are checked against its upstream ACLs before the
 //     coordinator or the offsets topic sees them (acls.go). It has one upstream connection, and ends with it: the next
 //     two guarantees do not apply.
@@ -114,7 +112,7 @@
 //	other sidecars       forward, link, linkpause, stream, peers, peerconns, peerio
 //	our own members      clients, members, ownmember, departures, leave, silence, memberprogress, consumerprogress
 //	transactions         transactions, txnturns
-//	logins               login, lentlogin, nologin, acls
+//	logins               login, lentlogin, acls
 //	tracing              spans, recordtraces
 //
 // # Goroutines

@@ -61,10 +61,6 @@ type Config struct {
 	Filter Filter
 	// View builds a report for a client (view.go). If it is nil, none is served.
 	View func(ctx context.Context, view api.View, group string, mayDescribe api.ViewACL) api.ViewResult
-	// Imports reports whether a group must start from its upstream offsets (nologin.go). If it is nil, none must.
-	Imports func(group string) bool
-	// RequireImport refuses such a group even if the upstream cluster denies access to it.
-	RequireImport bool
 	// LastOutage returns when the upstream cluster was last unreachable (upstream.Client.LastOutage). If it is nil,
 	// Fetch responses are not delayed after an outage.
 	LastOutage func() time.Time

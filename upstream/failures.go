@@ -42,9 +42,9 @@ type cause struct{ message, hint string }
 
 var (
 	causeLoginRequired = cause{
-		"upstream requires a login and the sidecar has none: groups with existing offsets are not served",
+		"upstream requires a login and the sidecar has none",
 		"set --upstream-config to a client properties file with a login; " +
-			"until then offsets are neither imported nor mirrored, " +
+			"until then only groups with --upstream-offsets off are served, " +
 			"and group.protocol=consumer is unavailable",
 	}
 	causeLoginRejected = cause{

@@ -37,10 +37,10 @@ func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
 		if err := client.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
-		i.AwaitLog(t, "has none: the group's offsets are neither imported nor mirrored")
-		i.AwaitLog(t, "has none: groups with existing offsets are not served")
-		status := awaitOutput(t, "groups with existing offsets are not served", "status", "--admin", s.Status().Admin)
-		explain := awaitOutput(t, "the group's offsets are neither imported nor mirrored", "groups", "explain", "-v", "g", "--admin", s.Status().Admin)
+		i.AwaitLog(t, "missing upstream login for the group")
+		i.AwaitLog(t, "only groups with --upstream-offsets off are served")
+		status := awaitOutput(t, "only groups with --upstream-offsets off are served", "status", "--admin", s.Status().Admin)
+		explain := awaitOutput(t, "requires a login and the sidecar has none", "groups", "explain", "-v", "g", "--admin", s.Status().Admin)
 		cmdtest.AssertLacks(t, i.Stderr.String()+status+explain, slices.Concat(blamesACLs, blamesOutage, blamesProtocol)...)
 		cmdtest.AssertLacks(t, i.Stderr.String()+status+explain, "up to date")
 		client.Close()

@@ -1,6 +1,5 @@
 // Package lookup reads a group's type, members and committed offsets from a Kafka cluster. It keeps no state and
-// changes nothing. The mirror and the reports call it with the sidecar's own client, and the proxy with a client's
-// connection if the sidecar has no login.
+// changes nothing. The mirror and the reports call it with the sidecar's own client.
 //
 // It also finds a group's partition of __consumer_offsets (placement.go).
 package lookup

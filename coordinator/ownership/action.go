@@ -108,7 +108,6 @@ type Result struct {
 	Shared             bool   // a Join has found other members in the group
 	NotDeleted         bool   // a DeleteOffsets or DeleteGroup lacked the DELETE ACL
 	NoConsumerProtocol bool   // see Action.ProbeProtocol
-	NoOffsetsTopic     bool   // see Action.ProbeOffsetTopic
 }
 
 func (r *Result) pendingSet() map[group.Partition]bool {

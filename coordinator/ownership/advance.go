@@ -183,8 +183,8 @@ func (m *Machine) needsReadACL(e *entry, a *Action) bool {
 		// An adoption removes the upstream members.
 		return m.Owner(e.id).awaitsAdoption()
 	case Read:
-		// A join or commit makes the sidecars claim the group.
-		return e.demand.intent > toFetch && m.requiresImport(e.id)
+		// The sidecars claim and write a group that they have, or that a join or commit is about to create.
+		return m.cfg.RequireImport && (e.demand.intent > toFetch || m.state.Info(e.id).Exists)
 	}
 	return false
 }

@@ -103,9 +103,9 @@ func (m *Machine) explainObstacle(c *Conflict, e *entry) {
 	case lacksAccess:
 		c.Denied = true
 		c.NoLogin = api.NeedsLogin(o.err)
-		if !c.NoLogin && m.requiresImport(e.id) {
+		if why := m.refusalOf(e, e.id); why != nil && !owner.Transactional() {
 			c.Waiting = true
-			c.Trouble = importRequired.Error()
+			c.Trouble = why.Error()
 		}
 
 	case e.isDenied() && owner.Transactional():
@@ -113,7 +113,7 @@ func (m *Machine) explainObstacle(c *Conflict, e *entry) {
 		c.Trouble = "the upstream cluster does not return the group's offsets: " + o.err.Error()
 
 	case e.isDenied():
-		c.Trouble = fmt.Sprintf("%s (%v)", unmirroredHint(o.err), o.err)
+		c.Trouble = fmt.Sprintf("%s (%v)", topicACLHint, o.err)
 
 	case m.isImportFailing(e) && m.canServeFromLocalOffsets(e.id):
 		c.Trouble = cmp.Or(c.Trouble,

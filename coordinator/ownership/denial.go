@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A group that the upstream cluster denies the sidecars is private: it is served from its local offsets. They ask again
-// at intervals, and before each request that depends on the upstream cluster.
+// A group that the upstream cluster denies the sidecars is refused (refusal.go), or without Config.RequireImport
+// served from its local offsets. They ask again at intervals, and before each request that depends on the result.
 const (
 	// DeniedFor is the longest interval.
 	DeniedFor = 10 * time.Minute
@@ -22,7 +22,7 @@ const (
 	recheckWait = 2 * time.Second
 )
 
-// isDenied reports whether the group is served without its upstream offsets for now. The entry may be nil.
+// isDenied reports whether the group cannot be used upstream for now. The entry may be nil.
 func (e *entry) isDenied() bool {
 	return e != nil && e.obstacle.kind == denied && e.obstacle.denial != probation
 }
@@ -63,7 +63,7 @@ func (m *Machine) needsUpstream(e *entry, req kmsg.Request, owner Owner) bool {
 	}
 
 	fetchesUpstream := owner.Transactional() && api.TraitsOf(req).Fetches
-	return fetchesUpstream || m.startsConsuming(req) || m.isRefused(e, req)
+	return fetchesUpstream || m.startsConsuming(req) || m.isRefused(e, e.id, req)
 }
 
 // AwaitRecheck retries a group that was denied before the request arrived. It returns Wait until the result is known,
@@ -71,9 +71,8 @@ func (m *Machine) needsUpstream(e *entry, req kmsg.Request, owner Owner) bool {
 func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 	m.now = now
 
-	// Unlike an ACL, a missing login cannot be fixed while the sidecar runs.
 	e := m.entries[r.Group]
-	if e == nil || e.obstacle.kind != denied || api.NeedsLogin(e.obstacle.err) {
+	if e == nil || e.obstacle.kind != denied {
 		return Decision{Verdict: Serve}
 	}
 
@@ -102,27 +101,7 @@ func (e *entry) lacksACL() bool {
 	return e.isDenied() && errors.Is(e.obstacle.err, kerr.GroupAuthorizationFailed)
 }
 
-// requiresImport reports whether a denial of access keeps a group from being served. See Config.RequireImport.
-func (m *Machine) requiresImport(id string) bool {
-	if !m.cfg.RequireImport || !m.mayImport(id) || m.isCurrent(id, m.importOf(id)) {
-		return false
-	}
-	committed, _ := m.state.GroupTopics(id)
-	return len(committed) == 0
-}
-
-// isRefused reports whether a request must fail because its group is denied and requires an import.
-func (m *Machine) isRefused(e *entry, req kmsg.Request) bool {
-	return e.lacksACL() && intentOf(req) != noIntent && m.requiresImport(e.id) &&
-		!m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
-}
-
-var importRequired = group.Problem{
-	Cause: "the upstream cluster denies the sidecars access to the group, and --require-import is set",
-	Hint:  ACLHint,
-}
-
-// deny stops using a group upstream for a while. It is served without its upstream offsets, unless it requires them.
+// deny stops using a group upstream for a while.
 func (m *Machine) deny(e *entry, err error) {
 	isRepeat := e.obstacle.isDeniedLike(err)
 	e.obstacle.becomeDenied(err, m.now, m.nextSequence())
@@ -143,26 +122,25 @@ func (m *Machine) deny(e *entry, err error) {
 	}
 
 	if !isRepeat {
-		m.logDenial(e.id, err)
+		m.logDenial(e, err)
 	}
 }
 
-func (m *Machine) logDenial(id string, err error) {
+func (m *Machine) logDenial(e *entry, err error) {
+	const message = "missing upstream ACLs for the group"
+	why := m.refusalOf(e, e.id)
+
 	switch {
 	case api.NeedsLogin(err):
-		m.log(slog.LevelWarn,
-			"upstream requires a login and the sidecar has none: the group's offsets are neither imported nor mirrored",
-			id, "err", err, "hint", api.LoginHint)
-	case api.IsDenied(err) && m.requiresImport(id):
-		m.log(slog.LevelWarn, "missing upstream ACLs for the group", id,
-			"hint", ACLHint+"; until then its clients get GROUP_AUTHORIZATION_FAILED, because --require-import is set")
+		m.log(slog.LevelWarn, "missing upstream login for the group", e.id, "err", err, "hint", refusedForLogin.Hint)
+	case why != nil:
+		m.log(slog.LevelWarn, message, e.id, "hint", why.Hint+"; until then its clients get GROUP_AUTHORIZATION_FAILED")
 	case api.IsDenied(err):
-		m.log(slog.LevelWarn, "missing upstream ACLs for the group", id,
-			"hint", HintFor(err)+"; until then its offsets are neither imported "+
-				"nor mirrored, so its consumers can skip records; --require-import prevents that")
+		m.log(slog.LevelWarn, message, e.id, "hint", ACLHint+"; until then its offsets are neither imported "+
+			"nor mirrored, so with --require-import=false its consumers can skip records")
 	default:
-		m.log(slog.LevelError, "serving the group without its upstream offsets", id,
-			"err", err, "asked_again_in", DeniedFor.String(), "hint", unmirroredHint(err))
+		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
+			"err", err, "asked_again_in", DeniedFor.String(), "hint", topicACLHint)
 	}
 }
 

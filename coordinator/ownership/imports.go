@@ -58,6 +58,16 @@ func (m *Machine) hasNewestOffsets(id string, r importRecord) bool {
 	return true
 }
 
+// wasCompared reports whether a group's local offsets have ever been compared with this upstream cluster.
+func (m *Machine) wasCompared(r importRecord) bool {
+	return r.state != notImported && r.isFrom(m.cfg.UpstreamID())
+}
+
+// mayServeUnread reports whether a group may continue from its local offsets while the upstream cluster is silent.
+func (m *Machine) mayServeUnread(id string, r importRecord) bool {
+	return m.wasCompared(r) && m.hasNewestOffsets(id, r)
+}
+
 // committedSince reports whether a client has committed for the group after the given Unix milliseconds.
 func (m *Machine) committedSince(id string, at int64) bool { return m.lastCommit(id) > at }
 
@@ -73,8 +83,10 @@ func (m *Machine) lastCommit(id string) (at int64) {
 
 // mayImport reports whether the sidecars ever read a group upstream.
 func (m *Machine) mayImport(id string) bool {
-	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off
+	return isImportableID(id) && m.modeOf(id) != Off
 }
+
+func isImportableID(id string) bool { return id != "" && len(id) <= maxImportedID }
 
 // nextImport is next for a local group that is not current, or whose import a request waits for.
 func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action {
@@ -202,7 +214,7 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 		Claim:            e.claim.member,
 		Topics:           append(committed, subscribed...),
 		ProbeProtocol:    m.state.Info(e.id).ConsumerProtocol,
-		ProbeOffsetTopic: m.hasFailedFor(e, NoOffsetsTopicTimeout),
+		ProbeOffsetTopic: record.state == notImported && m.hasFailedFor(e, probeAfter),
 		WithLogStarts:    record.isUnreadSince(m.lastRecovery().at) || m.hasUncheckedRewinds(e.id),
 		Fenced:           e.claim.fenced,
 	}

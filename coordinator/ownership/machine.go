@@ -19,7 +19,7 @@ type Config struct {
 	// EmbeddedBroker means that the upstream cluster is the one inside 'dev'. Nothing else uses its groups, so
 	// transactional commits work in every mode. Its data is lost with the sidecar's, so pauses need no copy there.
 	EmbeddedBroker bool
-	// RequireImport rejects the clients of a denied group that has no local offsets, instead of serving them.
+	// RequireImport refuses a group whose ACL is missing, instead of serving it from its local offsets.
 	RequireImport bool
 	// RejectDirect makes every claim exclusive.
 	RejectDirect bool

@@ -119,7 +119,7 @@ type merge struct {
 }
 
 func (m *Machine) newMerge(e *entry, r *Result, record importRecord) *merge {
-	wasShared := record.state != notImported && record.isFrom(m.cfg.UpstreamID())
+	wasShared := m.wasCompared(record)
 	isClaimed := r.Group.HasOwnPlaceholder() && !r.Group.Inherited
 	recovery := m.lastRecovery()
 

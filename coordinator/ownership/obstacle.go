@@ -9,20 +9,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// An import is retried until it succeeds. A group is served without one only if the upstream cluster denies access to
-// it, or has been unable to create __consumer_offsets for NoOffsetsTopicTimeout.
+// An import is retried until it succeeds, or the upstream cluster denies access to the group (denial.go).
 const (
 	// RejectionTimeout is how long an error code must last to count as permanent. See ErrorDeadline.
 	RejectionTimeout = 10 * time.Second
 	// LoadTimeout replaces it while the coordinator is loading or moving.
 	LoadTimeout = 10 * time.Minute
-	// NoOffsetsTopicTimeout allows for a broker that is starting, and may not know all topics and brokers yet.
-	NoOffsetsTopicTimeout = 30 * time.Second
 	// ErrorGap is the longest pause between attempts that does not restart these timeouts.
 	ErrorGap = time.Minute
 
 	// reportAfter is how long Reads must keep failing before that is logged.
 	reportAfter = RejectionTimeout / 2
+	// probeAfter is when the search for the cause begins, so that the message can name it.
+	probeAfter = reportAfter / 2
 	// troubleAfter is how many failures in a row are tolerated before a rejection is reported.
 	troubleAfter = 4
 	// forgetAfter is how long an obstacle is still reported after the group's last request.
@@ -34,14 +33,12 @@ const (
 // ACLHint is the fix for GROUP_AUTHORIZATION_FAILED from the upstream cluster.
 const ACLHint = "grant the sidecars' user the Read ACL on the group, and do not deny Describe"
 
-// unmirroredHint returns the advice for a group that is denied, with an error for which api.IsDenied is false.
-func unmirroredHint(err error) string {
-	if errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return "offsets are not mirrored: grant the sidecars' user the Read ACL on the group's topics"
-	}
-	return "the upstream cluster cannot create __consumer_offsets, so offsets are not mirrored: " +
-		"add brokers, or lower their offsets.topic.replication.factor"
-}
+// topicACLHint is the advice for a group that is denied with TOPIC_AUTHORIZATION_FAILED.
+const topicACLHint = "offsets are not mirrored: grant the sidecars' user the Read ACL on the group's topics"
+
+// ErrNoOffsetsTopic is added to the error of a Read. See Action.ProbeOffsetTopic.
+var ErrNoOffsetsTopic = errors.New("the upstream cluster cannot create __consumer_offsets; " +
+	"add brokers, or lower their offsets.topic.replication.factor")
 
 // HintFor returns the advice for a lasting upstream error in a request about a group.
 func HintFor(err error) string {
@@ -66,13 +63,9 @@ func (m *Machine) waitingHint(id string) string {
 		"or set --upstream-offsets off to ignore upstream offsets"
 }
 
-// hasFailedFor reports whether the upstream cluster has been rejecting the group's actions for at least d, or has
-// denied the group.
+// hasFailedFor reports whether the upstream cluster has been rejecting the group's actions for at least d.
 func (m *Machine) hasFailedFor(e *entry, d time.Duration) bool {
 	o := &e.obstacle
-	if o.kind == denied {
-		return true
-	}
 	return o.kind == rejecting && m.now.Sub(o.since) >= d && m.now.Sub(o.last) <= ErrorGap
 }
 
@@ -105,9 +98,6 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	case m.isCurrent(e.id, m.importOf(e.id)) && !delaysFetch:
 		// The group's clients are served, and only its mirroring fails.
 		m.reportMirrorFailure(e, a, r.Err)
-	case r.NoOffsetsTopic && o.kind == rejecting:
-		// A cluster without that topic has no offsets to wait for.
-		m.deny(e, r.Err)
 	default:
 		m.reportImportFailure(e, r.Err)
 	}

@@ -14,7 +14,7 @@ const (
 	noObstacle    obstacleKind = iota
 	unreachable                // requests for it get no response
 	rejecting                  // they get an error code, which may pass
-	denied                     // access is denied, or upstream has no offsets topic; see isDenied
+	denied                     // access is denied; see isDenied
 	otherMembers               // it has consumers that bypass the sidecars
 	otherSidecars              // another sidecar cluster has claimed it
 	otherType                  // classic consumers cannot join it
@@ -24,9 +24,9 @@ const (
 type denialPhase uint8
 
 const (
-	// standing means that the group is private, and nothing is sent upstream.
+	// standing means that nothing is sent upstream.
 	standing denialPhase = iota
-	// rechecking means that it is private, and is being read.
+	// rechecking means that the group is still denied, and is being read.
 	rechecking
 	// probation means that a Read has succeeded. That needs only the Describe ACL, so a Join or Write must follow.
 	probation

@@ -89,7 +89,7 @@ func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 
 	e := m.checkClaim(id)
 	record := m.importOf(id)
-	if m.isRefused(e, req) || m.describesUnimported(id, req, record) {
+	if m.isRefused(e, id, req) || m.describesUnimported(id, req, record) {
 		return false
 	}
 	if m.needsImport(e, id, req, record) || m.needsComparison(e, id, req) {
@@ -194,10 +194,8 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if e.isDenied() && m.addsTransactionalMember(r.Group, r.Body) {
 		return m.awaitOrTimeout(e, r)
 	}
-	if m.isRefused(e, r.Body) {
-		e.obstacle.askedAt = m.now
-		code := kerr.GroupAuthorizationFailed.Code
-		return Decision{Verdict: Reject, Code: code, Reason: group.RejectOther, Problem: importRequired}
+	if m.isRefused(e, r.Group, r.Body) {
+		return m.refuse(e, r.Group)
 	}
 
 	// If others have the group, its members are normally removed by now. But that takes a record, and the disk may be

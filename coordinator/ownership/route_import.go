@@ -13,7 +13,7 @@ import (
 // needsImport reports whether a request cannot be served locally until its group has been read upstream. The entry may
 // be nil.
 func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record importRecord) bool {
-	// A denied group cannot be read, and is served from its local offsets.
+	// A denied group cannot be read. Unless it is refused, it is served from its local offsets.
 	if e.isDenied() {
 		return false
 	}
@@ -83,7 +83,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	}
 
 	// A running group continues during an outage.
-	if m.hasNewestOffsets(r.Group, record) && m.mayGoAhead(e, r) {
+	if m.mayServeUnread(r.Group, record) && m.mayGoAhead(e, r) {
 		since, silent := m.silentSince(e)
 		if silent && m.now.Sub(since) >= silentAfter {
 			return m.goAhead(e)

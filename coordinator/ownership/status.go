@@ -36,8 +36,8 @@ type Health struct {
 	Troubled            int // whose offsets do not reach the upstream cluster
 	Waiting             int // for an import that keeps failing
 	ServedWithoutImport int // likewise, but served from their local offsets meanwhile
-	Kept                int // served without upstream offsets because there is no __consumer_offsets
-	Denied              int // likewise, for lack of ACLs
+	Kept                int // not mirrored because the upstream cluster denies access to their topics
+	Denied              int // refused or not mirrored, for lack of ACLs on the group
 	NoLogin             int // likewise, for lack of a login
 	Unprotected         int // with members but no claim
 
@@ -131,7 +131,7 @@ func (m *Machine) isImportFailing(e *entry) bool {
 
 // canServeFromLocalOffsets reports whether a group's requests go ahead while its import is failing.
 func (m *Machine) canServeFromLocalOffsets(id string) bool {
-	return !m.Owner(id).Transactional() && m.hasNewestOffsets(id, m.importOf(id)) && !m.fetchesTimeOut(id)
+	return !m.Owner(id).Transactional() && m.mayServeUnread(id, m.importOf(id)) && !m.fetchesTimeOut(id)
 }
 
 // lacksClaim reports whether a group has local members but no claim. While the last sidecar stops, that is intended.

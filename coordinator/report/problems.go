@@ -220,9 +220,7 @@ func (r *Report) checkMirroring(p *problems) {
 		return
 	}
 	if r.NoLogin {
-		add := p.add("The group's offsets are not mirrored, because the sidecar has no upstream login.")
-		add("the upstream cluster requires a login and the sidecar has none, so " +
-			"the group's offsets are neither imported nor mirrored: " + api.LoginHint)
+		p.add("The group's offsets are not mirrored, because the sidecar has no upstream login.")(api.LoginHint)
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
 		add(missingACL + ", so its offsets are stored only in the sidecars: " + ownership.ACLHint +

@@ -135,7 +135,7 @@ func TestPrivateOffsetsStayApart(t *testing.T) {
 		p := newPods(t, rig.OwnKafkaWith(t, lab.KafkaConfig{Props: map[string]string{
 			"authorizer.class.name":          "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 			"allow.everyone.if.no.acl.found": "true",
-		}}))
+		}}), "--require-import=false") // or the group is refused
 		rig.DenyGroup(t, p.kafka, p.name, kadm.OpRead)
 		waitSummary(t, p.returnAfterReplacements(func(*lab.Sidecar) {}), apart)
 	})

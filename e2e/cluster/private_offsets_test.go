@@ -21,7 +21,7 @@ func TestRecoveryKeepsTheOffsetsOfDeniedGroups(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
 	upstream := rig.NewAdmin(t, k.Addrs())
-	c := startRecoverable(t, k, "denied")
+	c := startRecoverable(t, k, "denied", "--require-import=false") // or the groups are refused
 	topic := rig.CreateTopic(t, k, "denied", 1)
 	survivor := c.Sidecars[0]
 

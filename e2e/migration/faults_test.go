@@ -146,7 +146,7 @@ func TestMigrationWithoutReadACLFailsAndCanBeRepeated(t *testing.T) {
 			[]string{"last migration failed", "ACL"}},
 		// The handover is refused instead of cancelled if the sidecar has already seen a denial.
 		"handover": {"handover", "mirror", "here", "upstream", "the Read ACL on the group",
-			[]string{"offsets are not mirrored", "the Read ACL on the group"}},
+			[]string{"cannot serve this group", "the Read ACL on the group"}},
 	}, func(t *testing.T, m migration) {
 		name := "denied-" + m.command
 		s := rig.StartSidecar(t, k, "--cluster", "without-read-"+m.mode, "--upstream-offsets", m.mode)

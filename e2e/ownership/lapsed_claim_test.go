@@ -330,13 +330,13 @@ func TestUnjoinedSidecarDoesNotStealClaim(t *testing.T) {
 	rig.WaitClaimed(t, g.Admin, name, name, second)
 }
 
-// Others advance a released group. Its sidecar then starts without ACLs, so a member continues from the old offset.
-// Once they are granted, the member's commits do not rewind the upstream offset.
+// Others advance a released group. Its sidecar then starts without ACLs, so with --require-import=false a member
+// continues from the old offset. Once they are granted, the member's commits do not rewind the upstream offset.
 func TestCommitsWithoutACLsDoNotRewindReleasedGroup(t *testing.T) {
 	t.Parallel()
 	const name, released, advanced = "released-denied", rig.BatchSize / 2, 2 * rig.BatchSize
 	k := rig.SharedKafka(t, lab.Newest)
-	s := rig.StartSidecar(t, k, append([]string{"--cluster", name}, rig.FastMirrorFlags...)...)
+	s := rig.StartSidecar(t, k, append([]string{"--cluster", name, "--require-import=false"}, rig.FastMirrorFlags...)...)
 	topic := rig.CreateTopic(t, k, name, 1)
 	local, upstream := rig.NewAdmin(t, s.Addr()), rig.NewAdmin(t, k.Addrs())
 	rig.SeedOffset(t, local, topic, released, name)

@@ -3,6 +3,7 @@
 package security
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
@@ -54,9 +56,10 @@ func TestLoginProblemsAreNamed(t *testing.T) {
 	client := rig.NewClient(t, without.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
 		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics(name), kgo.ServerSideBalancer()) // which must fall back to the classic protocol
 	rig.Check(t, client.ProduceSync(rig.Context(t), &kgo.Record{Topic: name}).FirstErr())
-	rig.Check(t, client.PollRecords(rig.Context(t), 1).Err())
-	rig.Check(t, client.CommitUncommittedOffsets(rig.Context(t)))
-	expect(without, "groups with existing offsets are not served")
+	if err := client.PollRecords(rig.Context(t), 1).Err(); !errors.Is(err, kerr.GroupAuthorizationFailed) {
+		t.Errorf("the consumer got %v, want GROUP_AUTHORIZATION_FAILED", err)
+	}
+	expect(without, "only groups with --upstream-offsets off are served")
 	client.Close()
 
 	config := filepath.Join(dir, "client.properties")

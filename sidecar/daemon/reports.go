@@ -235,7 +235,7 @@ func upstreamNote(err error) string {
 		return ""
 	case errors.Is(err, upstream.ErrLoginRequired): // clients with their own login still get records
 		return "The upstream cluster requires a login and the sidecar has none, " +
-			"so groups with existing offsets are not served: set --upstream-config."
+			"so only groups with --upstream-offsets off are served: set --upstream-config."
 	case errors.Is(err, upstream.ErrLoginRejected):
 		return fmt.Sprintf("The sidecar cannot log in: %v; %s.", err, upstream.Hint(err))
 	}

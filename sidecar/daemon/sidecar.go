@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
@@ -200,10 +199,8 @@ func (s *Sidecar) openProxy() error {
 		login = nil // clients with their own credentials then use the existing connections
 	}
 	var lastOutage func() time.Time
-	var imports func(group string) bool
 	if s.mirror() != nil {
 		lastOutage = s.upstream.LastOutage
-		imports = func(group string) bool { return s.config.Mirror.Modes.Of(group) != ownership.Off }
 	}
 	s.viewSlots = make(chan struct{}, maxViews)
 	s.proxy = proxy.New(proxy.Config{
@@ -222,8 +219,6 @@ func (s *Sidecar) openProxy() error {
 		CheckACLs:        c.CheckACLs,
 		Filter:           c.Filter,
 		View:             s.view,
-		Imports:          imports,
-		RequireImport:    s.config.Mirror.RequireImport,
 		MaxFrame:         int32(c.MaxFrame),
 		MaxGroupFrame:    maxGroupFrame,
 		MaxDecoded:       s.config.Memory / decodeMemoryDivisor,

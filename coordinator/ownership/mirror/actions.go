@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -23,8 +24,8 @@ func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.
 		r.Group, err = m.Describe(ctx, a.Group)
 	case ownership.Read:
 		err = m.read(ctx, a, r)
-		if a.ProbeOffsetTopic && errors.Is(err, kerr.CoordinatorNotAvailable) {
-			r.NoOffsetsTopic = m.cannotCreateOffsetsTopic(ctx)
+		if a.ProbeOffsetTopic && errors.Is(err, kerr.CoordinatorNotAvailable) && m.cannotCreateOffsetsTopic(ctx) {
+			err = fmt.Errorf("%w (%w)", ownership.ErrNoOffsetsTopic, err)
 		}
 	case ownership.ReadPending:
 		err = m.readCommittedAndPending(ctx, a, r)

@@ -173,19 +173,19 @@ func TestHiddenOffsetsTopicIsNotTakenForNoOffsets(t *testing.T) {
 	}
 }
 
-// A cluster with fewer brokers than the replication factor of its offsets topic never has a coordinator.
-func TestUpstreamWithoutGroupSupportDoesNotBlockGroups(t *testing.T) {
+// A cluster with fewer brokers than the replication factor of its offsets topic has no coordinator. The sidecars would
+// hold the only copy of a commit, so the group waits, as it does on Kafka.
+func TestGroupWaitsUntilUpstreamCanCreateItsOffsetsTopic(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.WithLock(func() { w.Upstream.NoOffsetsTopic = true })
-		began, got := time.Now(), ""
-		for got != "NONE" && time.Since(began) < time.Hour {
-			got = w.SubmitAndWait(commit("orders", 5), 6*time.Second)
+		for began := time.Now(); time.Since(began) < 2*time.Minute; {
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
 		}
-		if took := time.Since(began); took > ownership.NoOffsetsTopicTimeout+coordinatortest.CommitTimeout+time.Second {
-			t.Errorf("served after %v", took)
+		if logged := w.LogOutput.String(); strings.Count(logged, "offsets.topic.replication.factor") != 1 {
+			t.Errorf("the log does not name the cause once:\n%s", logged)
 		}
+
 		w.Upstream.WithLock(func() { w.Upstream.NoOffsetsTopic = false })
-		time.Sleep(ownership.DeniedFor)
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.ExpectUpstreamOffset(6)

@@ -183,14 +183,13 @@ func TestExplainSaysThatATransactionalGroupIsNotServed(t *testing.T) {
 	})
 }
 
-func TestExplainDoesNotSayThatAServedGroupWaits(t *testing.T) {
+func TestExplainNamesAMissingOffsetsTopic(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.WithLock(func() { w.Upstream.NoOffsetsTopic = true })
 		for range 8 {
 			w.SubmitAndWait(fetch(), 6*time.Second)
 		}
-		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
-		w.expectExplanation("!cannot serve", "offsets.topic.replication.factor")
+		w.expectExplanation("cannot serve", "offsets.topic.replication.factor", "--upstream-offsets off")
 	})
 }
 

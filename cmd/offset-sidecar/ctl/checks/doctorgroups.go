@@ -73,11 +73,17 @@ func (d *doctor) checkGroupACLs(ctx context.Context, running, listed []string) e
 		return d.config.Mirror.Modes.Of(id) == ownership.Off || strings.HasPrefix(id, settings.InternalGroupPrefix)
 	}
 	known, guessed = slices.DeleteFunc(known, needsNoACL), slices.DeleteFunc(guessed, needsNoACL)
+	for _, id := range known {
+		if why := ownership.WhyNotImportable(id); why != nil {
+			d.fail("groups", why.Hint, "the group %.40q is refused: %s", id, why.Cause)
+		}
+	}
+	known = slices.DeleteFunc(known, func(id string) bool { return ownership.WhyNotImportable(id) != nil })
 	if len(known) > 0 {
 		access := checkGroupAccess(ctx, d.kafka, known...)
 		if len(access.denied) > 0 {
 			d.fail("groups", grantGroupRead, "the sidecar has no Read ACL on %s: %s",
-				phrase.ShortList(access.denied, " and "), deniedGroupEffect)
+				phrase.ShortList(access.denied, " and "), d.deniedGroupEffect())
 		} else if access.err == nil {
 			d.ok("groups", "the sidecar may read %s", phrase.ShortList(access.readable, " and "))
 		}
@@ -88,13 +94,18 @@ func (d *doctor) checkGroupACLs(ctx context.Context, running, listed []string) e
 		d.ok("groups", "the sidecar may read groups such as %s; check particular ones with --group", access.readable[0])
 	} else if access.err == nil {
 		d.fail("groups", grantGroupRead+"; if the ACLs are for groups that do not exist yet, name them with --group",
-			"found no group on which the sidecar has the Read ACL; without it, %s", deniedGroupEffect)
+			"found no group on which the sidecar has the Read ACL; without it, %s", d.deniedGroupEffect())
 	}
 	return access.err
 }
 
-const deniedGroupEffect = "a group starts without its upstream offsets and may skip records, " +
-	"or with --require-import does not start"
+// deniedGroupEffect returns what happens to a group without its ACL.
+func (d *doctor) deniedGroupEffect() string {
+	if d.config.Mirror.RequireImport {
+		return "the group's clients get GROUP_AUTHORIZATION_FAILED"
+	}
+	return "with --require-import=false, a group starts without its upstream offsets and may skip records"
+}
 
 // checkUpstreamMembers looks for upstream groups that have direct consumers or are claimed by a sidecar cluster.
 func (d *doctor) checkUpstreamMembers(ctx context.Context, listed kadm.ListedGroups, relayed map[string]bool) {
