@@ -106,6 +106,7 @@ func (n *Node) openClustered(c ClusterConfig) error {
 	m.port, err = peer.Open(peer.Config{
 		Bind: c.Peer, Net: c.Net, Identity: m.identity, Resolve: m.resolve, Handlers: handlers,
 		Security: c.Security.peerSecurity(), Logger: n.log, Metrics: n.config.Metrics, HasMemberAt: m.hasMemberAt,
+		IsOtherNamespace: m.isOtherNamespace,
 	})
 	if err != nil {
 		return &PortError{Flag: "--peer", Addr: c.Peer, Err: err}

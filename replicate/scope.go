@@ -31,6 +31,13 @@ func (m *membership) adoptIdentity(members []gossip.Member) {
 	}
 }
 
+// isOtherNamespace reports whether gossip has rejected a node for its namespace. An older version does not reject us in
+// turn, and so tries to add this node to its cluster.
+func (m *membership) isOtherNamespace(node string) bool {
+	<-m.opened
+	return m.gossip != nil && m.gossip.IsOtherNamespace(node)
+}
+
 // Scope returns the ClusterConfig.Scope on which the members agree. It is "" for a standalone node.
 func (n *Node) Scope() string {
 	m := n.membership

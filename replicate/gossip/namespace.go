@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"sync"
 
 	"github.com/hashicorp/serf/serf"
 )
@@ -46,9 +47,44 @@ func (g *Pool) checkNamespace(members []*serf.Member) error {
 		return nil
 	}
 
+	for _, m := range members {
+		if id, _, ok := splitName(m.Name); ok && g.isOtherNamespace(m.Tags) {
+			g.foreigners.add(id)
+		}
+	}
+
 	theirs := namespaceOf(members[i].Tags)
 	g.reject(fmt.Sprintf("%s at %s is in the namespace %s, not %s",
 		members[i].Name, members[i].Tags[TagPeer], theirs, g.identity.Load().namespace),
 		"harmless if a pod has just reused another's address; sidecars of one application need the same --namespace")
 	return fmt.Errorf("%w (%s)", errOtherNamespace, theirs)
+}
+
+// IsOtherNamespace reports whether a node was rejected for its namespace, and has not become a member since.
+func (g *Pool) IsOtherNamespace(node string) bool {
+	_, isMember := g.view.Load().find(node)
+	return !isMember && g.foreigners.has(node)
+}
+
+const maxNodeSet = 4096 // a full set starts again
+
+// nodeSet is a set of node IDs that is safe for concurrent use.
+type nodeSet struct {
+	mu  sync.Mutex
+	ids map[string]bool
+}
+
+func (s *nodeSet) add(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ids == nil || len(s.ids) >= maxNodeSet {
+		s.ids = map[string]bool{}
+	}
+	s.ids[id] = true
+}
+
+func (s *nodeSet) has(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ids[id]
 }

@@ -37,6 +37,7 @@ type Pool struct {
 	rejections  atomic.Uint64 // counted by reject
 	lastJoin    atomic.Pointer[JoinResult]
 	outsiders   outsiders
+	foreigners  nodeSet // rejected for their namespace
 
 	tagsMu   slowlock.Mutex
 	sentTags map[string]string

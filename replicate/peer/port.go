@@ -47,6 +47,8 @@ type Config struct {
 	// HasMemberAt, if set, reports whether a member of the cluster runs on host. Members cancel their dials when they
 	// stop or change roles, so a connection that one closes during the handshake is not logged.
 	HasMemberAt func(host string) bool
+	// IsOtherNamespace, if set, reports whether a node belongs to another application with our cluster name.
+	IsOtherNamespace func(node string) bool
 
 	Net hostnet.Host
 }
@@ -352,6 +354,10 @@ type rejection struct {
 // selectHandler returns the handler for a hello, or the reason for rejecting it.
 func (p *Port) selectHandler(h hello, own Identity) (Handler, *rejection) {
 	code, message := h.check(own)
+	if code == codeAccepted && p.config.IsOtherNamespace != nil && p.config.IsOtherNamespace(h.from.Node) {
+		code = codeOtherCluster
+		message = "the two sidecars are in different namespaces"
+	}
 	switch code {
 	case codeAccepted:
 	case codeOtherCluster:
