@@ -71,7 +71,7 @@ type Action struct {
 	OnlyIfUnclaimed  bool // skip the pending and absent offsets if the placeholder is in the group
 	Fenced           bool // someone has taken the placeholder over, so one without a cluster id is theirs
 	WithConfig       bool // add the group's consumer.* configuration
-	WithLogStarts    bool // add the start of each partition of the topics in which it has offsets
+	WithLogStarts    bool // add the start of each partition of Topics, and of the topics in which it has offsets
 	ProbeProtocol    bool // if the group has members, find out whether the cluster supports KIP-848
 	ProbeOffsetTopic bool // if there is no coordinator, find out whether __consumer_offsets cannot be created
 

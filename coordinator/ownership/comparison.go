@@ -1,7 +1,10 @@
 package ownership
 
 import (
+	"slices"
+
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -9,19 +12,30 @@ import (
 // but nothing makes an assign() consumer fetch its offsets again. So while an unclaimed mirrored group has no members,
 // a consumer's offset fetch waits for a comparison with upstream, or gets a retriable error.
 
-// needsComparison reports whether a request must wait for a Read because others may have committed upstream. The entry
-// may be nil.
+// needsComparison reports whether a request must wait for a Read because the upstream offsets may have changed. The
+// entry may be nil.
 func (m *Machine) needsComparison(e *entry, id string, req kmsg.Request) bool {
 	// A fetch counts even if it names no topics, because that is how franz-go's consumers ask.
 	wanted := intentOf(req)
 	fetchesEmptyGroup := wanted == toFetch && m.state.Info(id).Members == 0 && m.mirrorsOwnOffsets(id)
 	isFirstJoin := wanted.joins() && m.isMemberless(id)
-	if !fetchesEmptyGroup && !isFirstJoin {
+	keptOthersOut := e != nil && e.claim.hasKeptOthersOut()
+	mayBeChanged := (fetchesEmptyGroup || isFirstJoin) && !keptOthersOut
+
+	mayBeDeleted := wanted == toFetch && m.namesTopicWithoutID(req) && m.mirrorsOwnOffsets(id)
+	if !mayBeChanged && !mayBeDeleted {
 		return false
 	}
+	return m.mayImport(id) && !e.isDenied() && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
+}
 
-	keptOthersOut := e != nil && e.claim.hasKeptOthersOut()
-	return !keptOthersOut && m.mayImport(id) && !e.isDenied() && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
+// namesTopicWithoutID reports whether a request names a topic whose recreation the sidecars might not recognize. Kafka
+// then shows it by having deleted the topic's offsets, which no claim prevents.
+func (m *Machine) namesTopicWithoutID(req kmsg.Request) bool {
+	return slices.ContainsFunc(group.TopicsOf(req, m.cfg.Topics), func(name string) bool {
+		id, _, isKnown := m.cfg.Topics.Topic(name)
+		return isKnown && id == [16]byte{}
+	})
 }
 
 // wasReadFor reports whether a Read has begun and ended since the request arrived. An earlier one does not count,

@@ -209,13 +209,14 @@ func (m *Machine) nextRead(e *entry, record importRecord) *Action {
 // readAction returns a Read that covers a local group's topics, and those of a request that waits for it.
 func (m *Machine) readAction(e *entry, record importRecord) *Action {
 	committed, subscribed := m.state.GroupTopics(e.id)
+	mayRewind := record.isUnreadSince(m.lastRecovery().at) || m.hasUncheckedRewinds(e.id)
 	a := &Action{
 		Kind:             Read,
 		Claim:            e.claim.member,
 		Topics:           append(committed, subscribed...),
 		ProbeProtocol:    m.state.Info(e.id).ConsumerProtocol,
 		ProbeOffsetTopic: record.state == notImported && m.hasFailedFor(e, probeAfter),
-		WithLogStarts:    record.isUnreadSince(m.lastRecovery().at) || m.hasUncheckedRewinds(e.id),
+		WithLogStarts:    mayRewind || e.sync.needsLogStarts,
 		Fenced:           e.claim.fenced,
 	}
 

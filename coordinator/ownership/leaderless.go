@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -9,22 +10,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 )
 
-// A recovery must not rewind a partition to an offset that has expired (merge.rewind), but only the partition's leader
-// knows whether it has. Without a leader no offset is safe, because the local one would lose a real rewind. Nor can the
-// offset be withheld, because a consumer fetches those of all its partitions together.
+// A merge must not go back to an offset that has expired (merge_lower.go), but only the partition's leader knows whether
+// it has. Without a leader no offset is safe, because the higher one could skip records too. Nor can the offset be
+// withheld, because a consumer fetches those of all its partitions together.
 //
 // So such a partition is rewound unchecked, and is checked once it has a leader. If the offset has expired, the group
 // restarts from the partition's first record, wherever auto.offset.reset has taken it meanwhile.
 
-const (
-	// rewindCheckInterval is the pause between the Reads of a group with unchecked rewinds.
-	rewindCheckInterval = 5 * time.Second
-	// rewindCheckWindow is how long after a recovery they are checked. A partition may be lost for good, and an older
-	// version leaves the record in place while the group reads on.
-	rewindCheckWindow = time.Hour
-)
+// rewindCheckInterval is the pause between the Reads of a group with unchecked rewinds.
+const rewindCheckInterval = 5 * time.Second
 
-// uncheckedRewinds has the offsets to which a recovery has rewound a group's partitions without a leader.
+// uncheckedRewinds has the offsets to which a merge has rewound a group's partitions without a leader.
 type uncheckedRewinds map[group.Partition]int64
 
 func decodeRewinds(value []byte) uncheckedRewinds {
@@ -73,4 +69,51 @@ func (m *Machine) rewindCheckIsDue(e *entry) bool {
 		return false
 	}
 	return m.dueOrRevisit(e, e.sync.readAt.Add(rewindCheckInterval))
+}
+
+// checkLater notes that a partition without a leader gets an offset that may have expired.
+func (mg *merge) checkLater(p group.Partition, offset int64) {
+	if mg.err != nil {
+		return
+	}
+
+	mg.machine.log(slog.LevelWarn, "rewinding a partition whose first offset cannot be read", mg.entry.id,
+		"topic", p.Topic, "partition", p.Index, "offset", offset,
+		"hint", "the offset is checked once the partition has a leader")
+	mg.unchecked[p] = offset
+}
+
+// checkRewinds settles the unchecked rewinds of the partitions that have a leader again.
+func (mg *merge) checkRewinds() {
+	m := mg.machine
+	id := mg.entry.id
+
+	for _, p := range mg.unchecked.partitions() {
+		local, exists := m.state.Offset(id, p, m.cfg.Topics)
+		isDeleted := !exists || local.Replaced || m.isUnknownTopic(p.Topic)
+		start, hasLeader := mg.result.LogStarts[p]
+
+		switch {
+		case isDeleted:
+			// There is no offset left to correct.
+		case m.Owner(id).Transactional():
+			// Going back would process records in a second transaction.
+		case !hasLeader:
+			continue
+		case start > mg.unchecked[p]:
+			m.log(slog.LevelWarn, "recovered offset has expired, restarting the partition from its first record", id,
+				"topic", p.Topic, "partition", p.Index, "recovered", mg.unchecked[p], "first", start,
+				"hint", "a running assign() consumer does not notice; stop it, and use 'offset-sidecar groups seek'")
+			mg.moveToLogStart(local, start)
+		}
+		mg.checked = append(mg.checked, p)
+	}
+}
+
+// dropCheckedRewinds removes what checkRewinds has settled from the group's record.
+func (mg *merge) dropCheckedRewinds(ed group.Editor) {
+	for _, p := range mg.checked {
+		delete(mg.unchecked, p)
+	}
+	ed.Put(group.RewindsRecord, mg.entry.id, mg.unchecked.encode())
 }

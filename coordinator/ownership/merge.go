@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -17,6 +18,10 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	// A group that is not mirrored is imported only once.
 	if mg.isMirrored || !mg.facts.isCurrent {
 		mg.compare()
+	}
+	if errors.Is(mg.err, errNoLogStart) && !a.WithLogStarts {
+		e.sync.needsLogStarts = true
+		return false
 	}
 	if mg.err != nil {
 		m.actionFailed(e, a, &Result{Err: mg.err})
@@ -79,6 +84,7 @@ func (m *Machine) noteMerge(e *entry, mg *merge, wanted intent) {
 		e.claim.hadGap = true
 	}
 	e.pauses.noteRead(r)
+	e.sync.needsLogStarts = false
 
 	// Until the next write, a direct consumer would start from the offset that has lost.
 	if len(mg.overwritten) > 0 {
@@ -107,7 +113,8 @@ type merge struct {
 
 	// The outcome.
 	imports     []group.Offset
-	raised      []group.Offset // assumed rewinds that stop at the start of the log
+	raised      []group.Offset // rewinds that stop at the start of the log
+	dropped     []group.Offset // local commits that lose because they cannot be confirmed
 	deletions   []group.Partition
 	newBases    []group.Offset
 	overwritten []group.Move // upstream offsets that others have written, and that lose
@@ -135,6 +142,7 @@ func (m *Machine) newMerge(e *entry, r *Result, record importRecord) *merge {
 		recovery:          recovery,
 		facts: groupFacts{
 			wasPrivate:      !wasShared && !record.isReleased(),
+			isHandedOver:    !wasShared && m.isMirrored(e.id) && m.cfg.WhyPrivate(e.id) != nil,
 			isReleased:      record.isReleased(),
 			isCurrent:       m.isCurrent(e.id, record),
 			isDeleting:      record.state == deleting,
@@ -234,6 +242,10 @@ func (mg *merge) comparePartition(upstream group.Offset) {
 		mg.keepLocal(facts, upstream)
 	case outcome == rewinds:
 		mg.rewind(facts.local, upstream)
+	case outcome == keepsLower:
+		mg.keepLower(facts, upstream)
+	case outcome == restarts:
+		mg.restart(facts.local, upstream.Partition)
 	case upstream.Offset != none:
 		mg.takeUpstream(facts, upstream)
 	case facts.local != none:
@@ -255,6 +267,9 @@ func (mg *merge) factsOf(upstream group.Offset) partitionFacts {
 		from = originOf(stored, upstream)
 	}
 
+	topicID, _, isKnown := m.cfg.Topics.Topic(p.Topic)
+	isSameTopic := topicID != [16]byte{} && topicID == local.TopicID
+
 	// Under a denial, the base is merely the last offset that could be mirrored.
 	laggedAt := mg.recovery.laggedAt
 	mayHaveLostRewind := mg.record.isUnreadSince(laggedAt) && !m.wasDenied(mg.entry.id, p.Topic, laggedAt)
@@ -268,6 +283,7 @@ func (mg *merge) factsOf(upstream group.Offset) partitionFacts {
 		metadataDiffers:   metadataDiffers(local, upstream),
 		isUnsent:          mg.entry.sync.changes[p].committed,
 		inOpenTransaction: mg.pending[p],
+		mayBeRecreated:    isKnown && !isSameTopic,
 		mayHaveLostRewind: mayHaveLostRewind,
 	}
 }
@@ -410,6 +426,7 @@ func (mg *merge) apply(ed group.Editor, cluster string) {
 		m.removeMembers(ed, id, "its upstream offsets may have changed while it was not claimed")
 	}
 	mg.saveOverwritten(ed)
+	mg.logDropped()
 	ed.StampCluster(id, string(mg.record.cluster), cluster)
 	ed.Put(group.RewindsRecord, id, mg.unchecked.encode())
 

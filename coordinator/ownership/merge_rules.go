@@ -24,6 +24,7 @@ const (
 // groupFacts is what the rules know about a group. The zero value describes a stale group.
 type groupFacts struct {
 	wasPrivate      bool // its offsets have never been compared with this upstream cluster
+	isHandedOver    bool // it was private, and an operator is handing it over to the upstream cluster
 	isReleased      bool // the sidecars have left its offsets to the upstream cluster
 	isCurrent       bool // its local offsets are believed to be the newest; see Machine.isCurrent
 	isDeleting      bool // some local deletion has yet to reach the upstream cluster
@@ -44,6 +45,7 @@ type partitionFacts struct {
 	metadataDiffers   bool // the upstream offset has metadata, and it is not that of the local one
 	isUnsent          bool // the local offset is a commit that no Write has picked up yet
 	inOpenTransaction bool // a newer upstream offset is pending
+	mayBeRecreated    bool // no topic id shows that the local offset belongs to the topic that now has this name
 	mayHaveLostRewind bool // the recovery used a replica that may lag, and the lost cluster could mirror this topic
 }
 
@@ -54,17 +56,43 @@ const (
 	keepsLocal    mergeOutcome = "keeps the local offset"
 	takesUpstream mergeOutcome = "takes the upstream offset" // or its deletion
 	rewinds       mergeOutcome = "assumes a lost rewind"
+	keepsLower    mergeOutcome = "keeps the lower offset"
+	restarts      mergeOutcome = "starts from the first record"
 )
 
 // outcomeOf applies all the rules to one partition.
 func outcomeOf(f partitionFacts) mergeOutcome {
 	switch {
+	case wasNeverCompared(f):
+		return keepsLower
+	case !upstreamWins(f) && assumesRecreation(f):
+		return restarts
 	case !upstreamWins(f):
 		return keepsLocal
 	case assumesRewind(f):
 		return rewinds
 	}
 	return takesUpstream
+}
+
+// wasNeverCompared reports whether a partition's consumers started without the upstream offset, so that their commit
+// must not move it forward: the group's mode was off, or Kafka was silent when a member asked.
+func wasNeverCompared(f partitionFacts) bool {
+	bothHaveOffsets := f.origin == fromCommit && f.local != none && f.upstream != none
+	hasNoBase := f.base.Stored == none && changedUpstream(f.base, f.upstream)
+	if !bothHaveOffsets || !hasNoBase || f.group.isHandedOver {
+		return false
+	}
+
+	// Nor does the upstream offset say what the consumers of a private group have read.
+	return f.upstream < f.local || (f.group.wasPrivate && f.local < f.upstream)
+}
+
+// assumesRecreation reports whether a local commit may be one in an earlier topic. Kafka deletes a topic's offsets with
+// it, so that may be why it no longer has the one that it had.
+func assumesRecreation(f partitionFacts) bool {
+	hasVanished := f.upstream == none && f.base.Stored != none && f.base.Sent != none
+	return f.origin == fromCommit && f.local != none && hasVanished && f.mayBeRecreated
 }
 
 // upstreamWins reports whether the local offset is replaced by a copy of the upstream one, or deleted like it.

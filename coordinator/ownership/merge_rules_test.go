@@ -27,7 +27,6 @@ func TestResolveFollowsTheManual(t *testing.T) {
 		"an unconfirmed rewind has arrived":  {40, 10, 45, 10, 45},
 		"an unconfirmed write was lost":      {40, 50, 50, 40, 50},
 		"rewind below an unconfirmed write":  {40, 50, 45, 60, 45},
-		"no base, local is higher":           {none, none, 40, 10, 40},
 		"no base, upstream is higher":        {none, none, 10, 40, 40},
 	} {
 		if got := resolve(group.Base{Stored: c.stored, Sent: c.sent}, c.local, c.upstream); got != c.want {
@@ -96,11 +95,43 @@ var conflictStories = []mergeStory{
 var protectionStories = []mergeStory{
 	{
 		story: "a private group becomes mirrored, and must not skip to where others had come",
-		facts: partitionFacts{
-			base: noBase, local: 10, upstream: 60,
-			group: groupFacts{wasPrivate: true},
-		},
-		want: keepsLocal,
+		facts: partitionFacts{base: noBase, local: 10, upstream: 60, group: groupFacts{wasPrivate: true}},
+		want:  keepsLower,
+	},
+	{
+		story: "a member started at the end of the log because Kafka was silent",
+		facts: partitionFacts{base: noBase, local: 100, upstream: 40},
+		want:  keepsLower,
+	},
+	{
+		story: "a first commit was never mirrored, and others have since come further",
+		facts: partitionFacts{base: noBase, local: 10, upstream: 60},
+		want:  takesUpstream,
+	},
+	{
+		story: "an experiment in off mode must not move the real group forward",
+		facts: partitionFacts{base: noBase, local: 100, upstream: 40, group: groupFacts{wasPrivate: true}},
+		want:  keepsLower,
+	},
+	{
+		story: "a private group has the only copy of its offset",
+		facts: partitionFacts{base: noBase, local: 100, upstream: none, mayBeRecreated: true},
+		want:  keepsLocal,
+	},
+	{
+		story: "the first write has arrived, although its response was lost",
+		facts: partitionFacts{base: group.Base{Stored: none, Sent: 40}, local: 100, upstream: 40},
+		want:  keepsLocal,
+	},
+	{
+		story: "an operator hands a private group over to Kafka",
+		facts: partitionFacts{base: noBase, local: 100, upstream: 40, group: groupFacts{wasPrivate: true, isHandedOver: true}},
+		want:  keepsLocal,
+	},
+	{
+		story: "Kafka has dropped the offset, and no topic id shows that the topic is still the same",
+		facts: partitionFacts{base: baseAt40, local: 50, upstream: none, mayBeRecreated: true},
+		want:  restarts,
 	},
 	{
 		story: "the first commit in a recreated topic happens to equal the last one in the old topic",
@@ -194,7 +225,7 @@ var recoveryStories = []mergeStory{
 			base: noBase, local: 60, upstream: 50,
 			group: groupFacts{followsRecovery: true, wasPrivate: true},
 		},
-		want: keepsLocal,
+		want: keepsLower,
 	},
 	{
 		story: "the survivor has only a copy, so there is no commit to rewind",

@@ -79,7 +79,7 @@ func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRe
 		return false
 	case m.now.Before(p.retryAt) && !m.fetchesHidden(p, id, req):
 		// The last check got no response, and an outage must not delay every fetch.
-		return false
+		return m.fetchesMissingOffset(id, req) && m.fetchesUnchecked(p, id, req, record)
 	case p.offsets != nil && m.now.Sub(p.checkedAt) >= PendingRecheck:
 		return true
 	}
@@ -205,8 +205,14 @@ func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, re
 	// During an outage, an existing group continues from its local offsets.
 	isSilent := m.now.Sub(r.Wait.SilentSince) >= silentAfter
 	if isSilent && m.state.Info(r.Group).Exists && !m.fetchesHidden(p, e.id, req) {
-		p.pauseChecks(m.now)
-		return Decision{Verdict: Serve}
+		switch {
+		case r.ClientID == api.CommandClientID, !m.fetchesMissingOffset(e.id, req):
+			p.pauseChecks(m.now)
+			return Decision{Verdict: Serve}
+		case m.hasHeardFromMember(e.id):
+			m.startUnconfirmed(e)
+			return Decision{Verdict: Serve}
+		}
 	}
 	if !m.now.Before(until) {
 		return timeout(r.Body)
@@ -217,6 +223,22 @@ func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, re
 	}
 	m.takeTicket(r)
 	return Decision{Verdict: Wait, Until: earlier(until, m.now.Add(UrgentRetry))}
+}
+
+// fetchesMissingOffset reports whether a fetch names a partition in which a mirrored group has no local offset.
+func (m *Machine) fetchesMissingOffset(id string, req *kmsg.OffsetFetchRequest) bool {
+	return m.isMirrored(id) && m.lacksOffset(id, req)
+}
+
+// startUnconfirmed is called when a member is told that it has no offset, although the upstream cluster may have one.
+// Waiting would stop its other partitions too. Instead the group is compared before anything more is written, as after
+// a lapse. If an offset is found then, the members rejoin, and go back to it (wasNeverCompared).
+func (m *Machine) startUnconfirmed(e *entry) {
+	// The result of a check would be imported without a comparison.
+	e.pending.action = nil
+
+	m.noteGap(e)
+	m.lapse(e)
 }
 
 // startPendingCheck starts a ReadPending. Its result replaces the last one, so it covers more than the fetched topics.

@@ -204,6 +204,11 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code, NotMember: true}
 	}
 
+	// What a group does in the mode Off must not count as progress if it is mirrored again.
+	if record.state != notImported && m.modeOf(r.Group) == Off && intentOf(r.Body) > toFetch {
+		m.edit(func(ed group.Editor) { m.forgetImport(ed, r.Group) })
+	}
+
 	if isFetch {
 		m.restoreTicket(e, r)
 	}

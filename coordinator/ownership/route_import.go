@@ -131,23 +131,29 @@ func (m *Machine) awaitImport(e *entry, r *Request, until time.Time) Decision {
 }
 
 // startsWithoutOffset reports whether a request starts a group without live members on a partition that has no local
-// offset. Others may have committed one upstream while the group was not claimed.
+// offset. Others may have committed one upstream while the group was not claimed. A live member need not wait, because
+// it can be made to go back to that offset (wasNeverCompared).
 func (m *Machine) startsWithoutOffset(r *Request) bool {
-	for p := range m.partitionsOf(r) {
-		o, exists := m.state.Offset(r.Group, p, m.cfg.Topics)
+	return m.lacksOffset(r.Group, r.Body) && !m.hasHeardFromMember(r.Group)
+}
+
+// lacksOffset reports whether any of a request's upstream partitions has no local offset.
+func (m *Machine) lacksOffset(id string, req kmsg.Request) bool {
+	for p := range m.partitionsOf(id, req) {
+		o, exists := m.state.Offset(id, p, m.cfg.Topics)
 		hasOffset := exists && o.Offset >= 0
 		if !hasOffset && !m.isLocalTopic(p.Topic) {
-			return !m.hasHeardFromMember(r.Group)
+			return true
 		}
 	}
 	return false
 }
 
 // partitionsOf iterates over the partitions that a fetch names or a join subscribes to. An unknown topic has one.
-func (m *Machine) partitionsOf(r *Request) iter.Seq[group.Partition] {
+func (m *Machine) partitionsOf(id string, req kmsg.Request) iter.Seq[group.Partition] {
 	return func(yield func(group.Partition) bool) {
-		if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok {
-			topics, _ := fetchedTopics(fetch, r.Group)
+		if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok {
+			topics, _ := fetchedTopics(fetch, id)
 			for _, t := range topics {
 				for _, i := range t.Partitions {
 					if !yield(group.Partition{Topic: m.topicName(t.Topic, t.TopicID), Index: i}) {
@@ -157,7 +163,7 @@ func (m *Machine) partitionsOf(r *Request) iter.Seq[group.Partition] {
 			}
 			return
 		}
-		for _, topic := range group.TopicsOf(r.Body, m.cfg.Topics) {
+		for _, topic := range group.TopicsOf(req, m.cfg.Topics) {
 			_, partitions, _ := m.cfg.Topics.Topic(topic)
 			for i := range max(partitions, 1) {
 				if !yield(group.Partition{Topic: topic, Index: i}) {

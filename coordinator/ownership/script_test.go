@@ -540,11 +540,13 @@ type scriptTopics struct {
 
 const scriptPartitions = 2
 
-func (scriptTopics) Topic(name string) (id [16]byte, partitions int32, known bool) {
+func (t scriptTopics) Topic(name string) (id [16]byte, partitions int32, known bool) {
 	if name != "orders" && name != "payments" {
 		return id, 0, false
 	}
-	copy(id[:], name)
+	if t.upstream == nil || !t.upstream.lacksTopicIDs {
+		copy(id[:], name)
+	}
 	return id, scriptPartitions, true
 }
 

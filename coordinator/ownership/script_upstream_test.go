@@ -22,6 +22,7 @@ type scriptUpstream struct {
 	kind             api.GroupType
 	members          []string // other than the placeholder
 	offsets, pending map[group.Partition]int64
+	logStarts        map[group.Partition]int64
 	config           map[string]*string
 
 	claim        Claim
@@ -35,14 +36,14 @@ type scriptUpstream struct {
 	failures map[string]error // by kind of action, "relay" or "all"
 	holds    map[string]bool
 
-	readDenied, hadMembers     bool
-	deniedTopics, hiddenTopics []string
+	readDenied, hadMembers, lacksTopicIDs bool
+	deniedTopics, hiddenTopics            []string
 }
 
 func newScriptUpstream(s *script) *scriptUpstream {
 	return &scriptUpstream{
 		s: s, offsets: map[group.Partition]int64{}, pending: map[group.Partition]int64{},
-		failures: map[string]error{}, holds: map[string]bool{},
+		logStarts: map[group.Partition]int64{}, failures: map[string]error{}, holds: map[string]bool{},
 	}
 }
 
@@ -54,6 +55,9 @@ func newScriptUpstream(s *script) *scriptUpstream {
 //	txn orders/0:5…                  likewise, in a transaction
 //	commit-txn, abort-txn            end the open transaction
 //	delete, delete-offsets orders/0… as kafka-consumer-groups.sh does
+//	log-start orders/0:5…            delete the records before these offsets
+//	no-topic-ids                     report no topic ids from now on
+//	recreate TOPIC                   delete a topic's offsets, as Kafka does with the topic
 //	type consumer                    change the group's type
 //	configure NAME=VALUE
 //	count-joins                      print how many placeholders there have been
@@ -97,6 +101,12 @@ func (u *scriptUpstream) command(words []string) {
 				u.s.printf("%s: GROUP_SUBSCRIBED_TO_TOPIC", verb)
 			}
 		}
+	case "log-start":
+		scriptPut(u.logStarts, u.s.offsets(args))
+	case "no-topic-ids":
+		u.lacksTopicIDs = true
+	case "recreate":
+		maps.DeleteFunc(u.offsets, func(p group.Partition, _ int64) bool { return p.Topic == args[0] })
 	case "type":
 		u.kind = api.GroupType(args[0])
 	case "configure":
@@ -296,6 +306,15 @@ func (u *scriptUpstream) read(a *Action, r *Result, withPending bool) {
 	})
 	if a.WithConfig {
 		r.Config = u.config
+	}
+	if a.WithLogStarts {
+		r.LogStarts = map[group.Partition]int64{}
+		for _, topic := range a.Topics {
+			for i := range int32(scriptPartitions) {
+				p := group.Partition{Topic: topic, Index: i}
+				r.LogStarts[p] = u.logStarts[p]
+			}
+		}
 	}
 	if !withPending {
 		return

@@ -34,11 +34,12 @@ type change struct {
 // in changes again. A partition leaves the batch once it is written or skipped. Both sets may be dropped whenever the
 // phase is not known, because the next comparison finds the differences again.
 type syncState struct {
-	phase         syncPhase
-	invalidatedAt uint64            // the sequence number of the last call of invalidate
-	readAt        time.Time         // when the last comparison ended
-	vacantAt      time.Time         // when the last Read that found no other members was sent
-	toDelete      []group.Partition // upstream offsets that the last comparison found to be deleted locally
+	phase          syncPhase
+	invalidatedAt  uint64            // the sequence number of the last call of invalidate
+	readAt         time.Time         // when the last comparison ended
+	vacantAt       time.Time         // when the last Read that found no other members was sent
+	toDelete       []group.Partition // upstream offsets that the last comparison found to be deleted locally
+	needsLogStarts bool              // the last comparison could not be completed without Result.LogStarts
 
 	changes   map[group.Partition]change
 	behind    period // changes have yet to be written

@@ -23,7 +23,7 @@ import (
 // How the libraries word the two errors.
 var (
 	reportsDenial    = regexp.MustCompile(`(?i)group.?authorization.?(failed|exception)|not authorized to access (this )?group`)
-	reportsInvalidID = regexp.MustCompile(`(?i)invalid.?group.?id|group.?id is invalid`)
+	reportsInvalidID = regexp.MustCompile(`(?i)invalid.?group.?id|group.?id (is invalid|was empty)`)
 )
 
 var refusedClients = []string{"java", "kcat", "franz-go", "sarama", "kafkajs", "kafka-python"}

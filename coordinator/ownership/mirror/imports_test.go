@@ -273,7 +273,7 @@ func TestOffsetsInANewClusterApplyAfterALapse(t *testing.T) {
 
 // The checks of other groups succeed meanwhile.
 func TestFetchIsServedWhileOnlyItsCoordinatorIsDown(t *testing.T) {
-	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
+	withConfig(t, coordinatortest.Importing, rejectDirect, func(w *sidecar) {
 		w.Topics.ExtraTopics = map[string]bool{"other": true}
 		fetchOther := func(id string) kmsg.Request {
 			req := fetch().(*kmsg.OffsetFetchRequest)

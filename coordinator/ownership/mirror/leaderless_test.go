@@ -50,6 +50,7 @@ func TestExpiredRewindIsCorrectedOnceThePartitionHasALeader(t *testing.T) {
 		"at once":          func(*sidecar) {},
 		"after a failover": func(w *sidecar) { w.Failover() },
 		"after a restart":  func(w *sidecar) { w.Restart(func() {}) },
+		"after hours":      func(*sidecar) { time.Sleep(2 * time.Hour) },
 		"while unused":     func(*sidecar) { time.Sleep(5 * ownership.DefaultIdleAfter) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -86,25 +87,6 @@ func TestMembersRejoinOnlyIfTheRewindHasExpired(t *testing.T) {
 			removed := strings.Contains(w.LogOutput.String(), "removing the group's members")
 			if removed != (logStart > 5) {
 				t.Errorf("the log starts at %d; members removed: %v", logStart, removed)
-			}
-		})
-	}
-}
-
-func TestUncheckedRewindIsDroppedAfterAnHour(t *testing.T) {
-	for name, wait := range map[string]func(w *sidecar){
-		"no leader": func(*sidecar) { time.Sleep(time.Hour) },
-		"no check":  func(w *sidecar) { w.Crash(time.Hour, func() { w.electLeader(7) }) },
-	} {
-		afterLeaderlessRecovery(t, func(w *sidecar) {
-			w.ExpectEqual(w.SubmitAndWait(commit("orders", 100), time.Second), "NONE")
-			wait(w)
-			time.Sleep(3 * ownership.DefaultIdleAfter)
-
-			w.ExpectUpstreamOffset(100)
-			warnings := strings.Count(w.LogOutput.String(), "could not be checked in time")
-			if released := w.isIdle("g"); warnings != 1 || !released {
-				t.Errorf("%s: %d warnings, released: %v; want one and true", name, warnings, released)
 			}
 		})
 	}

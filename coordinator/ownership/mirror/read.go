@@ -48,7 +48,7 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 		return err
 	}
 	if a.WithLogStarts {
-		r.LogStarts = m.readLogStarts(ctx, r.Offsets)
+		r.LogStarts = m.readLogStarts(ctx, a.Topics, r.Offsets)
 	}
 
 	// Nobody renews a leftover placeholder. If it has expired during the read, it may not have kept others out.
@@ -249,13 +249,16 @@ func (m *Mirror) fetchStable(ctx context.Context, req *kmsg.OffsetFetchRequest, 
 	})
 }
 
-// readLogStarts returns the first offset in each partition of the offsets' topics, unless its leader does not respond.
-// It is 0 if the partition no longer exists.
-func (m *Mirror) readLogStarts(ctx context.Context, offsets []group.Offset) map[group.Partition]int64 {
+// readLogStarts returns the first offset in each partition of the named topics and those of the offsets, unless its
+// leader does not respond. It is 0 if the partition no longer exists.
+func (m *Mirror) readLogStarts(ctx context.Context, names []string, offsets []group.Offset) map[group.Partition]int64 {
 	const earliest = -2
 
 	starts := map[group.Partition]int64{}
 	partitionCounts := map[string]int32{}
+	for _, name := range names {
+		_, partitionCounts[name], _ = m.loop.Topics().Topic(name)
+	}
 	for _, o := range offsets {
 		_, count, _ := m.loop.Topics().Topic(o.Topic)
 		partitionCounts[o.Topic] = count
