@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
@@ -148,7 +149,19 @@ func (s *Sidecar) Restart(between func()) {
 func (s *Sidecar) SubmitAndWait(req kmsg.Request, d time.Duration) string {
 	s.T.Helper()
 	s.LastSession++
-	a := s.Session(s.LastSession).Submit(req)
+	return waitFor(s.Session(s.LastSession).Submit(req), d)
+}
+
+// SubmitAsCommand is like SubmitAndWait for one of the sidecars' own commands, whose rewinds and deletions are
+// acknowledged before the upstream cluster has them.
+func (s *Sidecar) SubmitAsCommand(req kmsg.Request, d time.Duration) string {
+	s.LastSession++
+	session := s.Session(s.LastSession)
+	session.Client.ID = api.CommandClientID
+	return waitFor(session.Submit(req), d)
+}
+
+func waitFor(a *Result, d time.Duration) string {
 	synctest.Wait()
 	for end := time.Now().Add(d); a.String() == "parked" && time.Now().Before(end); synctest.Wait() {
 		time.Sleep(10 * time.Millisecond)

@@ -142,7 +142,6 @@ func (m *Machine) newMerge(e *entry, r *Result, record importRecord) *merge {
 		recovery:          recovery,
 		facts: groupFacts{
 			wasPrivate:      !wasShared && !record.isReleased(),
-			isHandedOver:    !wasShared && m.isMirrored(e.id) && m.cfg.WhyPrivate(e.id) != nil,
 			isReleased:      record.isReleased(),
 			isCurrent:       m.isCurrent(e.id, record),
 			isDeleting:      record.state == deleting,

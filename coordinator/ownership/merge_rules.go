@@ -24,7 +24,6 @@ const (
 // groupFacts is what the rules know about a group. The zero value describes a stale group.
 type groupFacts struct {
 	wasPrivate      bool // its offsets have never been compared with this upstream cluster
-	isHandedOver    bool // it was private, and an operator is handing it over to the upstream cluster
 	isReleased      bool // the sidecars have left its offsets to the upstream cluster
 	isCurrent       bool // its local offsets are believed to be the newest; see Machine.isCurrent
 	isDeleting      bool // some local deletion has yet to reach the upstream cluster
@@ -80,7 +79,7 @@ func outcomeOf(f partitionFacts) mergeOutcome {
 func wasNeverCompared(f partitionFacts) bool {
 	bothHaveOffsets := f.origin == fromCommit && f.local != none && f.upstream != none
 	hasNoBase := f.base.Stored == none && changedUpstream(f.base, f.upstream)
-	if !bothHaveOffsets || !hasNoBase || f.group.isHandedOver {
+	if !bothHaveOffsets || !hasNoBase {
 		return false
 	}
 

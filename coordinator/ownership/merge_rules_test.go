@@ -124,11 +124,6 @@ var protectionStories = []mergeStory{
 		want:  keepsLocal,
 	},
 	{
-		story: "an operator hands a private group over to Kafka",
-		facts: partitionFacts{base: noBase, local: 100, upstream: 40, group: groupFacts{wasPrivate: true, isHandedOver: true}},
-		want:  keepsLocal,
-	},
-	{
 		story: "Kafka has dropped the offset, and no topic id shows that the topic is still the same",
 		facts: partitionFacts{base: baseAt40, local: 50, upstream: none, mayBeRecreated: true},
 		want:  restarts,

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
@@ -56,7 +57,11 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 	}
 	do := func(req kmsg.Request) kmsg.Response {
 		w.LastSession++
-		a := w.Session(w.LastSession).Submit(req)
+		session := w.Session(w.LastSession)
+		if api.TraitsOf(req).WritesOffsets {
+			session.Client.ID = api.CommandClientID // whose rewinds are acknowledged during an outage too
+		}
+		a := session.Submit(req)
 		for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 			a.Mutex.Lock()
 			resp, done := a.Response, a.Response != nil || a.Err != nil

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
@@ -386,14 +385,10 @@ func TestCommitAfterOutageAndIdlePeriodIsKept(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		other := fetch().(*kmsg.OffsetFetchRequest)
 		other.Groups[0].Topics[0].Partitions = []int32{1}
-		command := w.Session(100)
-		command.Client.ID = api.CommandClientID // a consumer would wait
-		waiting := command.Submit(other)
-		time.Sleep(2 * time.Second)
-		waiting.Expect(t, "-1")
+		w.ExpectEqual(w.SubmitAsCommand(other, 2*time.Second), "-1") // a consumer would wait
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		w.mustGoIdle("g")
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 23), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAsCommand(commit("orders", 23), time.Second), "NONE")
 		time.Sleep(2 * time.Minute)
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "23")
 		w.ExpectUpstreamOffset(23)

@@ -80,7 +80,7 @@ func TestRewindAfterCrashIsKept(t *testing.T) {
 			w.Upstream.MustRequest(t, commit("orders", 900))
 			w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		})
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), 3*time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAsCommand(commit("orders", 3), 3*time.Second), "NONE")
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(2 * time.Minute)
 		if got := w.SubmitAndWait(fetch(), time.Second); got != "3" {
@@ -196,7 +196,7 @@ func TestRewindIsKeptWithThinnedHistory(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6000), time.Second), "NONE")
 		time.Sleep(20 * time.Minute)
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE") // reset to earliest
+		w.ExpectEqual(w.SubmitAsCommand(commit("orders", 3), time.Second), "NONE") // reset to earliest
 		w.Log.Mutex.Lock()
 		kept := w.Log.History[:0:0]
 		for _, r := range w.Log.History {

@@ -111,7 +111,7 @@ func TestDeletedGroupIsNotDescribedUpstream(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"DeleteGroups": 20 * time.Second} })
-		w.ExpectEqual(w.SubmitAndWait(coordinatortest.DeleteGroup(), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAsCommand(coordinatortest.DeleteGroup(), time.Second), "NONE")
 		w.ExpectEqual(w.describe("app", "g"), "[g Dead 0]")
 	})
 }

@@ -138,6 +138,9 @@ func (rt *Router) Arrived(r *queue.Request) {
 func (rt *Router) Route(r *queue.Request) (serve bool) {
 	traits := api.TraitsOf(r.Body)
 	switch {
+	case r.Response != nil:
+		rt.respondIfMirrored(r)
+		return false
 	case traits.Strategy == api.Config:
 		rt.serveConfigs(r)
 		return false
@@ -188,6 +191,7 @@ func (rt *Router) routeEach(r *queue.Request, ids []string) (serve bool) {
 		return false
 	}
 	if len(others) == 0 {
+		rt.delayIfRewind(r, local...)
 		return true
 	}
 	rt.split(r, local, others)
@@ -198,6 +202,7 @@ func (rt *Router) routeEach(r *queue.Request, ids []string) (serve bool) {
 func (rt *Router) carryOut(r *queue.Request, id string, d ownership.Decision) (serve bool) {
 	switch d.Verdict {
 	case ownership.Serve:
+		rt.delayIfRewind(r, id)
 		return rt.undoEviction(r, id)
 	case ownership.Relay:
 		rt.relayForOwner(r, id)
