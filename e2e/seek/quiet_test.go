@@ -67,7 +67,7 @@ func (g *quietGroup) run(command string) string {
 func (g *quietGroup) runPartly(command string) string {
 	out, err := rig.TryCLI(g.T, strings.Fields("groups "+command+" --bootstrap "+g.addr+" "+g.name)...)
 	g.Logf("%s:\n%s", command, out)
-	if exited := new(exec.ExitError); !errors.As(err, &exited) || exited.ExitCode() != 3 {
+	if !strings.Contains(fmt.Sprint(err), "exit status 3") {
 		g.Fatalf("%s: got %v, want exit code 3", command, err)
 	}
 	return out

@@ -39,7 +39,8 @@ var retentionLevels = [][]retentionRule{
 }
 
 // maxRewinds limits the rewinds of one key that are exempt from downsampling, so that a key that rewinds all the time
-// does not displace the history of the others. The finest level has no limit. Level n keeps the newest maxRewinds>>n.
+// does not displace the history of the others. The finest level has no limit. Level n keeps the newest maxRewinds>>n,
+// and nothing from before the others.
 const maxRewinds = 64
 
 // levelSet has bit n set for retentionLevels[n].
@@ -132,9 +133,12 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 		endsKeptRewind := position < p.prevPosition && p.rewinds < limit
 		exempt := startsKeptRewind || endsKeptRewind || endsGap
 
+		// Without a rewind, the records before it would seem to have lasted beyond it.
+		precedesDroppedRewind := p.rewinds > limit
+
 		every, ok := intervalAt(rules, age)
 		isSample := until-timestamp >= every || timestamp/every != p.prevTime/every
-		if ok && (exempt || isSample) {
+		if ok && !precedesDroppedRewind && (exempt || isSample) {
 			levels |= 1 << level
 		}
 	}

@@ -212,6 +212,48 @@ func TestConstantRewindsFitSizeLimit(t *testing.T) {
 	}
 }
 
+// Otherwise undo would restore an offset from before a rewind that it does not know of, and skip records.
+func TestHistoryEndsAtDroppedRewind(t *testing.T) {
+	const target, finalRewinds = 5, 100
+	r := openDated(t)
+	began, key := time.Now().Add(-4*time.Hour).Truncate(time.Hour), fmt.Sprintf("%01000d", 0)
+	commit := func(second, position int64) {
+		r.apply(datedRecord(0, key, began.Add(time.Duration(second)*time.Second), position))
+		r.flushAll()
+	}
+	commit(0, 1_000_000)
+	commit(1, 1_000_001)
+	for second := int64(2); second < 600; second++ {
+		commit(second, target+second/10)
+	}
+	for i := range int64(finalRewinds) {
+		commit(600+i, 100+i%2)
+		commit(600+i, 99)
+	}
+
+	// Other keys fill the history, so that it is thinned.
+	for second := range int64(historyBytes / 900) {
+		r.apply(datedRecord(0, key+"x", time.Now().Add(-time.Minute), second))
+		if second%50 == 0 {
+			r.flushAll()
+		}
+	}
+	r.flushAll()
+	if err := r.Compact(); err != nil {
+		t.Fatal(err)
+	}
+
+	var kept []int64
+	for _, s := range r.read(0, 0) {
+		if _, position, _, _ := parseDated(s.Key, s.Value); string(s.Key) == key {
+			kept = append(kept, position)
+		}
+	}
+	if slices.Max(kept) > 101 {
+		t.Errorf("want nothing from before the oldest rewind, got %d", kept)
+	}
+}
+
 func openDated(t *testing.T) *testStore {
 	r := &testStore{t: t, opt: Options{RecordTime: parseDated}}
 	r.open()

@@ -97,7 +97,7 @@ func commitPositions(
 	done, err := kafka.executePlan(ctx, c, plan, wanted, skips)
 
 	// The offsets that were already correct are awaited too: an earlier run may have ended before they were mirrored.
-	kafka.awaitMirrored(ctx, c, slices.Concat(plan.recommits, newPositions(done)))
+	kafka.awaitMirrored(ctx, c, slices.Concat(plan.recommits, newPositions(done)), skips)
 	return len(done) > 0 || plan.alreadyCorrect > 0, err
 }
 
@@ -106,7 +106,7 @@ func commitPositions(
 func (k *kafkaClient) executePlan(
 	ctx context.Context, c *subcommand.Invocation, plan *changePlan, wanted []position, skips *skipped,
 ) (done []change, err error) {
-	if err := k.recommit(ctx, c, plan.recommits); err != nil {
+	if err := k.recommit(ctx, c, plan.recommits, skips); err != nil {
 		return nil, err
 	}
 	changes := plan.unblocked()

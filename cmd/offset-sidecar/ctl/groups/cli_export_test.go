@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
@@ -67,5 +68,27 @@ func TestExportReplacesFilesAndWritesToStreams(t *testing.T) {
 		expect(fifo, open(fifo), exported)
 		redirected := open(cmdtest.File(t, "stdout", ""))
 		expect(fmt.Sprint("/dev/fd/", redirected.Fd()), open(redirected.Name()), exported)
+	})
+}
+
+func TestExportThroughNewSidecarKeepsBackup(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		const backup = "g,t,0,5\ng,t,1,5\n"
+		g := startIdleGroup(t)
+		cmdtest.Commit(t, g.upstream, "t", 5, "g")
+		file := cmdtest.File(t, "offsets.csv", backup)
+
+		g.expect("export --output "+file, exit.Failed, "has no offsets to export", "remove the file")
+		cmdtest.Commit(t, g.sidecar, "t", 7, "other")
+		g.expect("export --output "+file, exit.Failed, "lacks its group g")
+		if content, err := os.ReadFile(file); string(content) != backup {
+			t.Errorf("got %q, %v", content, err)
+		}
+
+		// A group that is gone is no reason to keep an old backup.
+		g.expect("delete g --execute --bootstrap "+g.upstream, exit.OK)
+		time.Sleep(time.Minute)
+		g.expect("export --output "+file, exit.OK, "2 offsets of 1 group")
 	})
 }

@@ -119,7 +119,33 @@ func TestImportSuggestsOneTimeForRepartitionedTopic(t *testing.T) {
 	})
 }
 
-func TestImportWarnsUnlessOffsetsAreCheckedOrTrusted(t *testing.T) {
+// The copy has the records of both partitions in one, and the group is furthest behind in the one that it lacks.
+func TestImportIntoFewerPartitionsSuggestsEarliestTime(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct{ seek, movedTo string }{
+		"behind":         {"--topic t:1 --to 10", "21"},
+		"without offset": {"--topic t:0 --to 90", "1"},
+	} {
+		memnet.Run(t, name, func(t *testing.T) {
+			old := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
+			target := cmdtest.FakeKafka(t).ListenAddrs()[0]
+			for n := range int32(200) {
+				at := time.Now().Add(time.Duration(n)*time.Second - time.Hour)
+				produceAll(t, old, []*kgo.Record{{Topic: "t", Partition: n % 2, Value: fmt.Append(nil, n), Timestamp: at}})
+				produceAll(t, target, []*kgo.Record{{Topic: "t", Value: fmt.Append(nil, n), Timestamp: at}})
+			}
+			g := &liveGroup{t: t}
+			g.commitEach(old, 90)
+			g.expect("seek g --execute --bootstrap "+old+" "+test.seek, exit.OK)
+
+			out := g.expect("import --execute --from "+old+" --bootstrap "+target, exit.Failed)
+			g.runPrinted(out, "--topic t --to ")
+			g.expect("export --bootstrap "+target, exit.OK, "g,t,0,"+test.movedTo+"\n")
+		})
+	}
+}
+
+func TestImportNeedsOffsetsThatAreCheckedOrTrusted(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		epoch := time.Now().Add(-time.Hour)
@@ -136,6 +162,7 @@ func TestImportWarnsUnlessOffsetsAreCheckedOrTrusted(t *testing.T) {
 		}
 
 		deleteBefore(t, old, 1000)
-		g.expect("import --from "+old+target, exit.OK, "warning: these offsets were not checked", "t-0: .* has no records")
+		g.expect("import --from "+old+target, exit.Failed, "cannot be compared .t-0: .* has no records", "--trust-offsets",
+			"seek --topic t:0 --to earliest")
 	})
 }

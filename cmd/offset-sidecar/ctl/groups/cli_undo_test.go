@@ -202,3 +202,17 @@ func TestHistoryPointsToTheMistake(t *testing.T) {
 		expectNoPreview()
 	})
 }
+
+func TestUndoFailsInPartitionThatWasFirstCommittedLater(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startIdleGroup(t)
+		then := g.commitEach(g.sidecar, 3)
+		cmdtest.Commit(t, g.sidecar, "t", 9, "g")
+
+		out := g.expect("undo g --execute --to "+then, exit.Partial, "no offset is recorded for that time in t-1")
+		g.expectOffsets("g,t,0,3 g,t,1,9")
+		g.runPrinted(out, "--topic t:1 --to earliest")
+		g.expectOffsets("g,t,0,3 g,t,1,0")
+	})
+}

@@ -112,7 +112,7 @@ func transferCommands(p *subcommand.Program) []*cli.Command {
 	}
 	trustOffsets := &cli.BoolFlag{
 		Name:  "trust-offsets",
-		Usage: "import the offsets even if other records are at them, and without a warning if that cannot be checked",
+		Usage: "import the offsets even if other records are at them, or that cannot be checked",
 	}
 
 	return []*cli.Command{

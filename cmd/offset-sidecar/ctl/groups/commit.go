@@ -75,22 +75,20 @@ func (k *kafkaClient) commitAndVerify(
 }
 
 // recommit commits positions that are already correct, as kafka-consumer-groups does. That discards any commit that a
-// live seek has deferred, which would overwrite them later. It only warns of failures, and returns an error if ctx is
+// live seek has deferred, which would overwrite them later. It adds failures to skips, and returns an error if ctx is
 // done.
-func (k *kafkaClient) recommit(ctx context.Context, c *subcommand.Invocation, correct []position) error {
-	var failed skipped
-	refuse := func(p position, why error) { failed.addPartition(p, "%v", why) }
+func (k *kafkaClient) recommit(ctx context.Context, c *subcommand.Invocation, correct []position, skips *skipped) error {
+	const problem = "cannot commit the unchanged offsets again"
+	refuse := func(p position, why error) { skips.addPartition(p, "%s: %v", problem, why) }
 
 	groups := byGroup(correct)
 	progress := c.Progress("unchanged groups committed")
-	err := eachGroup(ctx, slices.Sorted(maps.Keys(groups)), &failed, progress, func(name string) error {
-		return k.commitGroup(ctx, name, groups[name], refuse)
+	return eachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
+		if err := k.commitGroup(ctx, name, groups[name], refuse); err != nil {
+			return fmt.Errorf("%s: %w", problem, err)
+		}
+		return nil
 	})
-
-	if len(failed) > 0 {
-		fmt.Fprintln(c.Stderr, failed.list("warning: could not commit the unchanged offsets again:"))
-	}
-	return err
 }
 
 // commitGroup commits the positions of one group in batches, until a batch fails as a whole.

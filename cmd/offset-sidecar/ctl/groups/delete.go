@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -43,18 +44,30 @@ func groupsDelete(c *subcommand.Invocation) error {
 	}
 	audit.Record(ctx, c, kafka.Kafka, group.DeleteAction, audit.Change{Group: name})
 	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
+
+	var skips skipped
+	if err := kafka.awaitDeletionMirrored(ctx, c, name); err != nil {
+		skips.addUnmirrored(name, err)
+	}
+	kafka.printUndoOfDeletion(ctx, c, changes, before)
+	return skips.partialFailure()
+}
+
+// printUndoOfDeletion prints how to bring back the offsets that were deleted after the given time.
+func (k *kafkaClient) printUndoOfDeletion(
+	ctx context.Context, c *subcommand.Invocation, changes []change, before time.Time,
+) {
 	if len(changes) == 0 {
-		return nil
+		return
 	}
 
-	if kafka.undoRestores(ctx, c, changes, before) {
+	if k.undoRestores(ctx, c, changes, before) {
 		phrase.Fprintf(c.Stdout, "To undo, run '%s' within a day.\n"+
 			"Once the history is thinned or compacted, only the table above has the exact values.\n",
-			undoCommand(c, &historyQuery{group: name}, before))
+			undoCommand(c, &historyQuery{group: changes[0].Group}, before))
 	} else {
 		phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, changes))
 	}
-	return nil
 }
 
 // planDeletion returns a change to noOffset for each of a group's offsets. The group must exist and have no members.

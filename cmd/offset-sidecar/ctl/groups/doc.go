@@ -14,12 +14,13 @@
 //  3. Commit them, and read them back (commit.go).
 //  4. Print how to undo the change (undohint.go), and wait until the upstream cluster has it (mirrored.go).
 //
-// If one group or partition fails, it is reported and the others are still processed (skipped.go).
+// If one group or partition fails, it is reported and the others are still processed (skipped.go). A command exits with
+// 0 only if the whole change is made and, for a mirrored group, is in the upstream cluster.
 //
 // An import from another cluster first compares the records at its offsets (importcheck.go).
 //
 // An undo (undoplan.go) takes each offset from the sidecars' history or from Kafka's (undomerge.go), and refuses a time
-// that neither covers (undogaps.go).
+// that neither covers (undogaps.go). It writes no offset that could skip records (undodoubts.go).
 //
 // # Changing a running group
 //
@@ -29,6 +30,9 @@
 //
 // Both commands fit themselves to the group's framework (frameworks.go), remove only stalled members unless told
 // otherwise (removal.go), and report members that do not survive the change (memberwatch.go).
+//
+// A pause gives offsets to the partitions that lack one (pausestart.go), or a resume reports that they stay paused
+// (pausehold.go). Both wait for Kafka's copy (pausecopy.go).
 //
 // # Range files
 //

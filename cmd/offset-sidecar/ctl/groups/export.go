@@ -4,8 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"os"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -53,6 +57,10 @@ func groupsExport(c *subcommand.Invocation) error {
 		return skips.totalFailure()
 	}
 
+	if err := kafka.checkReplacement(ctx, c, all); err != nil {
+		return err
+	}
+
 	var content bytes.Buffer
 	if err := writePositions(&content, format, all); err != nil {
 		return err
@@ -64,6 +72,52 @@ func groupsExport(c *subcommand.Invocation) error {
 	phrase.Fprintf(c.Stdout, "Exported %s of %s to %s\n",
 		phrase.Quantity(len(all), "offset"), phrase.Quantity(len(byGroup(all)), "group"), c.String("output"))
 	return skips.err(len(all) > 0)
+}
+
+// checkReplacement returns an error if the export would replace a backup with nothing, or drop one of its groups that
+// still has offsets. Sidecars that have started without data list only the groups that have used them since.
+func (k *kafkaClient) checkReplacement(ctx context.Context, c *subcommand.Invocation, all []position) error {
+	path, old := regularFileAt(c.String("output"))
+	if old == nil {
+		return nil
+	}
+
+	// A file that is no backup may be replaced, and the write reports one that is not accessible.
+	content, _ := os.ReadFile(path)
+	rows, _, _ := offsetfile.Read(path, content, "", "")
+	exported := byGroup(all)
+	isMissing := map[string]bool{}
+	for _, row := range rows {
+		if exported[row.Group] == nil && matchesAny(c.StringSlice("group"), row.Group) {
+			isMissing[row.Group] = true
+		}
+	}
+
+	refusal := func(why string) error {
+		return fmt.Errorf("%s was not replaced, because %s. A sidecar lists only the groups that have used the "+
+			"sidecars since they last started without data; for Kafka's groups, set --bootstrap to the upstream "+
+			"cluster. To export anyway, remove the file or choose another", c.String("output"), why)
+	}
+	if len(all) == 0 && len(rows) > 0 {
+		return refusal(k.Label + " has no offsets to export")
+	}
+	for _, id := range slices.Sorted(maps.Keys(isMissing)) {
+		if k.mayHaveOffsets(ctx, id) {
+			return refusal("the export lacks its group " + phrase.Group(id) + ", which may still have offsets")
+		}
+	}
+	return nil
+}
+
+// mayHaveOffsets reports whether a group has offsets in topics that exist, or cannot be read. For a group that it does
+// not list, a sidecar returns those of the upstream cluster.
+func (k *kafkaClient) mayHaveOffsets(ctx context.Context, id string) bool {
+	committed, err := k.CommittedOffsets(ctx, id)
+	if err != nil || len(committed) == 0 {
+		return err != nil
+	}
+	existing, err := k.dropMissingPartitions(ctx, positionsOf(id, committed), new(skipped))
+	return err != nil || len(existing) > 0
 }
 
 // dropNonUTF8Groups removes the positions whose group id JSON would alter, so that an import would miss the group.
@@ -123,8 +177,8 @@ func (k *kafkaClient) exportPositions(
 		return k.dropMissingPartitions(ctx, all, skips)
 	}
 
-	fmt.Fprintln(c.Stderr, "warning: the upstream cluster is unreachable, so these are the offsets that the sidecars "+
-		"have stored; groups whose offsets are kept upstream, and changes made directly in Kafka, are missing")
+	skips.add("groups whose offsets are kept upstream, and changes made directly in Kafka",
+		errors.New("the upstream cluster is unreachable, so these are the offsets that the sidecars have stored"))
 	stored, err := newClient(k.WithClientID(api.StoredOffsetsClientID))
 	if err != nil {
 		return nil, err

@@ -90,6 +90,8 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 		return nil
 	}
 
+	plan.markDoubts()
+
 	var ignored skipped
 	wanted, _ := plan.positions(&q, &ignored)
 	wanted, err = k.dropInvalid(ctx, wanted, fromTarget, &ignored)

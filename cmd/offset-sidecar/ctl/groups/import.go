@@ -78,16 +78,18 @@ func importCluster(c *subcommand.Invocation) error {
 	}
 	defer done()
 
-	// This reports a missing partition once, where applyPositions reports it for each group and line of a file.
-	wanted, err = kafka.dropMissingPartitions(ctx, wanted, &skips)
-	if err != nil {
-		return err
-	}
+	// The comparison comes first, because a copy with fewer partitions has the records of the others too.
 	if !c.Bool("trust-offsets") {
 		wanted, err = kafka.dropOtherLogs(ctx, c, source, wanted, &skips)
 		if err != nil {
 			return err
 		}
+	}
+
+	// This reports a missing partition once, where applyPositions reports it for each group and line of a file.
+	wanted, err = kafka.dropMissingPartitions(ctx, wanted, &skips)
+	if err != nil {
+		return err
 	}
 	return importPositions(ctx, c, kafka, wanted, &skips)
 }

@@ -22,7 +22,8 @@ import (
 
 // An offset belongs to one log. A copy of that log, such as MirrorMaker's, can have the same records at other offsets,
 // where the group's offset would skip some. So unless the topic ids are equal, an import compares the records around
-// each offset. If they differ anywhere in a topic, it refuses that topic, and prints seeks by time instead.
+// each offset. If they differ anywhere in a topic, it refuses that topic, and prints seeks by time instead. It does the
+// same for a group's offsets in a topic if one of them cannot be compared.
 
 const (
 	// comparedAround is how many records before an offset, and after it, are compared.
@@ -38,9 +39,8 @@ var uncheckable = "in a copy of a topic, such as MirrorMaker's, the same offset 
 
 // logComparison compares the logs of the cluster at --from with those into which offsets are imported.
 type logComparison struct {
-	source, target *kafkaClient
-	// isRepartitioned reports whether a topic's copy has another number of partitions.
-	isRepartitioned func(topic string) bool
+	source, target             *kafkaClient
+	sourceTopics, targetTopics kadm.TopicDetails
 	// results has one entry for all the groups that are at an offset.
 	results      map[logOffset]compared
 	spentFailing time.Duration
@@ -54,13 +54,19 @@ type logOffset struct {
 // compared is the result of a comparison at one offset.
 type compared struct {
 	differs bool
+	// isEmpty is set if the source has no records near the offset.
+	isEmpty bool
 	// err is why nothing could be compared.
 	err error
 	// resumeAt is a time from which a copy has all that the group has not read. It is zero if none is known.
 	resumeAt time.Time
 }
 
-// dropOtherLogs removes the positions in the topics that have other records at those offsets, and adds them to skips.
+// groupTopic is the unit that an import refuses. A seek by time in a repartitioned topic moves all its partitions.
+type groupTopic struct{ group, topic string }
+
+// dropOtherLogs removes the positions in the topics that may have other records at those offsets, and adds them to
+// skips.
 func (k *kafkaClient) dropOtherLogs(
 	ctx context.Context, c *subcommand.Invocation, source *kafkaClient, all []position, skips *skipped,
 ) ([]position, error) {
@@ -69,51 +75,62 @@ func (k *kafkaClient) dropOtherLogs(
 		return nil, err
 	}
 
-	// After an error, no id is known. The reads then fail too, with a warning.
+	// After an error, no id is known. The reads then fail too.
 	sourceTopics, _ := source.DescribeTopics(ctx, topicsOf(all))
 	toCompare := slices.DeleteFunc(slices.Clone(all), func(p position) bool {
 		id := sourceTopics[p.Topic].ID
-		return id != kadm.TopicID{} && id == targetTopics[p.Topic].ID
+		isSameTopic := id != kadm.TopicID{} && id == targetTopics[p.Topic].ID
+
+		// The later checks report a topic that the target lacks.
+		return isSameTopic || targetTopics[p.Topic].Err != nil
 	})
 
-	logs := &logComparison{source: source, target: k, results: map[logOffset]compared{}}
-	logs.isRepartitioned = func(topic string) bool {
-		return len(sourceTopics[topic].Partitions) != len(targetTopics[topic].Partitions)
+	logs := &logComparison{
+		source: source, target: k, sourceTopics: sourceTopics, targetTopics: targetTopics,
+		results: map[logOffset]compared{},
 	}
 	isOtherLog := map[string]bool{}
+	unchecked := map[groupTopic]error{}
 	progress := c.Progress("offsets compared")
 	for i, p := range toCompare {
 		progress(i, len(toCompare))
-		if logs.at(ctx, p).differs {
-			isOtherLog[p.Topic] = true
-		}
+		result := logs.at(ctx, p)
 		if ctx.Err() != nil {
 			return nil, errors.New("interrupted")
 		}
-	}
 
-	var warnings skipped
-	var refused []position
-	for _, p := range toCompare {
-		if isOtherLog[p.Topic] {
-			refused = append(refused, p)
-			continue
+		if result.differs {
+			isOtherLog[p.Topic] = true
 		}
-
 		// Offset 0 skips nothing in any log.
-		if err := logs.at(ctx, p).err; err != nil && p.Offset > 0 {
-			warnings.addPartition(p, "%v", err)
+		if result.err != nil && p.Offset > 0 {
+			unchecked[groupTopic{p.Group, p.Topic}] = fmt.Errorf("%s: %w", phrase.Partition(p.Topic, p.Partition), result.err)
 		}
 	}
-	if len(warnings) > 0 {
-		fmt.Fprintln(c.Stderr, warnings.list("warning: these offsets were not checked against their records; "+uncheckable+":"))
+
+	var kept, differing, doubtful []position
+	for _, p := range all {
+		switch {
+		case isOtherLog[p.Topic]:
+			differing = append(differing, p)
+		case unchecked[groupTopic{p.Group, p.Topic}] != nil:
+			doubtful = append(doubtful, p)
+		default:
+			kept = append(kept, p)
+		}
 	}
-	logs.refuse(ctx, c, refused, skips)
-	return slices.DeleteFunc(all, func(p position) bool { return isOtherLog[p.Topic] }), nil
+	logs.refuse(ctx, c, differing, skips, func(position) string { return "have other offsets at " + k.Label })
+	logs.refuse(ctx, c, doubtful, skips, func(p position) string {
+		return fmt.Sprintf("cannot be compared (%v)", unchecked[groupTopic{p.Group, p.Topic}])
+	})
+	return kept, nil
 }
 
-// refuse adds each group of the positions to skips, with the commands that move it instead.
-func (l *logComparison) refuse(ctx context.Context, c *subcommand.Invocation, refused []position, skips *skipped) {
+// refuse adds each group of the positions to skips, with the commands that move it instead. problem says what is
+// wrong with the records, given a group's first position.
+func (l *logComparison) refuse(
+	ctx context.Context, c *subcommand.Invocation, refused []position, skips *skipped, problem func(position) string,
+) {
 	groups := byGroup(refused)
 	for _, id := range slices.Sorted(maps.Keys(groups)) {
 		partitionsAt := map[string]selection{}
@@ -131,9 +148,9 @@ func (l *logComparison) refuse(ctx context.Context, c *subcommand.Invocation, re
 			fmt.Fprintf(&seeks, "\noffset-sidecar groups seek%s --to %s%s %s",
 				topicArgs(partitionsAt[to]...), to, remote.ExecuteFlags(c), phrase.GroupArgs(id))
 		}
-		skips.add(phrase.Group(id), fmt.Errorf("the records of %s have other offsets at %s, so the imported ones "+
+		skips.add(phrase.Group(id), fmt.Errorf("the records of %s %s, so the imported offsets "+
 			"could skip some (--trust-offsets imports them anyway). Move the group by time, which can repeat records:%s",
-			phrase.ShortList(topicsOf(groups[id]), " and "), l.target.Label, &seeks))
+			phrase.ShortList(topicsOf(groups[id]), " and "), problem(groups[id][0]), &seeks))
 	}
 }
 
@@ -141,7 +158,7 @@ func (l *logComparison) refuse(ctx context.Context, c *subcommand.Invocation, re
 // partition of the copy, so it gets its earliest time as a whole.
 func (l *logComparison) resumeTimes(ctx context.Context, positions []position) map[group.Target]time.Time {
 	times := map[group.Target]time.Time{}
-	for _, p := range positions {
+	for _, p := range slices.Concat(positions, l.unreadPartitions(ctx, positions)) {
 		target := group.Target{Topic: p.Topic, Partition: p.Partition}
 		if l.isRepartitioned(p.Topic) {
 			target.Partition = group.AllPartitions
@@ -153,6 +170,30 @@ func (l *logComparison) resumeTimes(ctx context.Context, positions []position) m
 		}
 	}
 	return times
+}
+
+// isRepartitioned reports whether a topic's copy has another number of partitions.
+func (l *logComparison) isRepartitioned(topic string) bool {
+	return len(l.sourceTopics[topic].Partitions) != len(l.targetTopics[topic].Partitions)
+}
+
+// unreadPartitions returns the start of each partition of a repartitioned topic that has records, but none of one
+// group's positions.
+func (l *logComparison) unreadPartitions(ctx context.Context, positions []position) (starts []position) {
+	hasOffset := map[group.Partition]bool{}
+	for _, p := range positions {
+		hasOffset[p.topicPartition()] = true
+	}
+
+	for _, topic := range topicsOf(positions) {
+		for index := range l.sourceTopics[topic].Partitions {
+			start := position{Topic: topic, Partition: index}
+			if l.isRepartitioned(topic) && !hasOffset[start.topicPartition()] && !l.at(ctx, start).isEmpty {
+				starts = append(starts, start)
+			}
+		}
+	}
+	return starts
 }
 
 // at returns the result for a position. Only the first call for an offset reads the logs.
@@ -182,9 +223,14 @@ func (l *logComparison) compare(ctx context.Context, p position) compared {
 		return compared{err: fmt.Errorf("cannot read them at %s: %w", l.source.Label, err)}
 	}
 	if len(originals.Records) == 0 {
-		return compared{err: fmt.Errorf("%s has no records there", l.source.Label)}
+		return compared{isEmpty: true, err: fmt.Errorf("%s has no records there", l.source.Label)}
 	}
 	result := compared{resumeAt: resumeTime(originals.Records, p.Offset)}
+
+	if _, exists := l.targetTopics[p.Topic].Partitions[p.Partition]; !exists {
+		result.differs = true
+		return result
+	}
 
 	copies, err := l.target.readRaw(ctx, p, originals.Records[0].Offset)
 	if err != nil {

@@ -186,7 +186,7 @@ func runLiveSeeks(
 		succeeded = succeeded || anySucceeded
 		changed = append(changed, newPositions(s.changes())...)
 	}
-	kafka.awaitMirrored(ctx, c, changed)
+	kafka.awaitMirrored(ctx, c, changed, skips)
 
 	// Offsets may have changed even where no consumer has followed, so the error must not say that nothing was done.
 	switch {

@@ -4,25 +4,27 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // copyWait is how long a command waits for Kafka's copy of a change. It covers the 3 s that a new claim takes.
 const copyWait = 8 * time.Second
 
-var errUnconfirmed = errors.New("the upstream cluster has not confirmed them yet")
+var errUnconfirmed = errors.New("the upstream cluster has not confirmed it yet")
 
-// awaitMirrored waits until the upstream cluster has the changed offsets of mirrored groups, or prints a warning. A
-// recovery can lose what only the sidecars have, and a lost rewind skips records.
-func (k *kafkaClient) awaitMirrored(ctx context.Context, c *subcommand.Invocation, changed []position) {
-	var unconfirmed skipped
+// awaitMirrored waits until the upstream cluster has the changed offsets of mirrored groups, or adds the groups to
+// skips. A recovery can lose what only the sidecars have, and a lost rewind skips records.
+func (k *kafkaClient) awaitMirrored(ctx context.Context, c *subcommand.Invocation, changed []position, skips *skipped) {
 	groups := byGroup(changed)
 	progress := c.Progress("groups mirrored")
 	deadline := time.Now().Add(copyWait)
@@ -34,17 +36,12 @@ func (k *kafkaClient) awaitMirrored(ctx context.Context, c *subcommand.Invocatio
 			// The offsets were committed to Kafka itself.
 			return
 		case err != nil:
-			unconfirmed.add(phrase.Group(id), err)
+			skips.addUnmirrored(id, err)
 		default:
 			// Only progress extends the wait, so that an outage delays the command once, not once for each group.
 			deadline = time.Now().Add(copyWait)
 		}
 		progress(i+1, len(groups))
-	}
-
-	if len(unconfirmed) > 0 {
-		fmt.Fprintln(c.Stderr, unconfirmed.list("warning: the new offsets may be stored only in the sidecars; "+
-			"if those are lost before Kafka has the offsets, repeat this command:"))
 	}
 }
 
@@ -82,7 +79,7 @@ func (k *kafkaClient) checkMirrored(ctx context.Context, changed []position) err
 
 	switch {
 	case state.OffsetCopy == nil:
-		return errors.New("the active sidecar runs an older version, which cannot confirm them")
+		return errors.New("the active sidecar runs an older version, which cannot confirm it")
 	case areMirrored(changed, state.OffsetCopy.Pending):
 		return nil
 	case state.OffsetCopy.Problem != "":
@@ -96,7 +93,7 @@ func (k *kafkaClient) checkStillCommitted(ctx context.Context, changed []positio
 	committed, err := k.CommittedOffsets(ctx, changed[0].Group)
 	for _, p := range changed {
 		if !p.matches(committed) {
-			return cmp.Or(err, errors.New("they have changed again"))
+			return cmp.Or(err, errors.New("the offsets have changed again"))
 		}
 	}
 	return nil
@@ -124,4 +121,37 @@ func areMirrored(changed []position, unmirrored []group.UnmirroredOffset) bool {
 		}
 	}
 	return true
+}
+
+// awaitDeletionMirrored waits until the upstream cluster no longer has the offsets of a deleted group, if it is mirrored.
+// Otherwise new sidecars would import them again.
+func (k *kafkaClient) awaitDeletionMirrored(ctx context.Context, c *subcommand.Invocation, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, copyWait)
+	defer cancel()
+
+	if server, err := k.identify(ctx, id); err == nil && (server.kind == plainBroker || server.isUnmirrored()) {
+		return nil
+	}
+	for !k.isDeletedUpstream(ctx, c, id) {
+		if !nextPoll(ctx) {
+			return errUnconfirmed
+		}
+	}
+	return nil
+}
+
+// isDeletedUpstream reports whether the sidecars are known to have finished a deletion.
+func (k *kafkaClient) isDeletedUpstream(ctx context.Context, c *subcommand.Invocation, id string) bool {
+	resp, err := k.view(ctx, c, api.GroupView, id)
+	if err != nil {
+		return errors.As(err, new(remote.NoGroupError))
+	}
+
+	var r report.Report
+	return resp.Decode(&r) == nil && !r.Deleting
+}
+
+// isUnmirrored reports whether a sidecar is known to keep the changes of the command's group from the upstream cluster.
+func (s *server) isUnmirrored() bool {
+	return s.Mode == ownership.Off.String() || s.Mode == ownership.ImportOffsets.String()
 }

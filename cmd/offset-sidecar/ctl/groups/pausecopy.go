@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -58,7 +57,7 @@ func (p *pauseChange) copyError(ctx context.Context, d *group.Description) error
 
 	err := fmt.Errorf("the %s is in force, but stored only in the sidecars, and is lost if they all lose their disks: %s",
 		p.cmd.Action, problem)
-	if p.kafka.isUnmirrored(ctx, p.group) {
+	if server, _ := p.kafka.identify(ctx, p.group); server != nil && server.isUnmirrored() {
 		fmt.Fprintln(p.invocation.Stderr, "warning:", err)
 		return nil
 	}
@@ -70,10 +69,4 @@ func (p *pauseChange) warnOfLeftover() {
 		"offset in %[1]s, which some tools count as lag. To remove it, run: kafka-consumer-groups.sh "+
 		"--bootstrap-server BROKER --delete-offsets --group %[2]s --topic %[1]s:0\n",
 		group.OffsetsTopic, phrase.ShellQuote(p.group))
-}
-
-// isUnmirrored reports whether the sidecar is known to keep a group's changes from the upstream cluster.
-func (k *kafkaClient) isUnmirrored(ctx context.Context, id string) bool {
-	server, err := k.identify(ctx, id)
-	return err == nil && (server.Mode == ownership.Off.String() || server.Mode == ownership.ImportOffsets.String())
 }

@@ -26,11 +26,22 @@ type skipReason struct {
 	why  string
 	// partitions is empty if the whole item was skipped.
 	partitions []string
+	// isUnmirrored is set if the item was changed after all, but only in the sidecars.
+	isUnmirrored bool
 }
+
+// unmirroredHeading introduces the changes that the upstream cluster has not confirmed.
+const unmirroredHeading = "changed in the sidecars, but not confirmed by Kafka. The sidecars keep trying, " +
+	"and the change is lost if they all lose their disks first:"
 
 // add records a skipped group or other named item.
 func (s *skipped) add(what string, why error) {
 	*s = append(*s, skipReason{what: what, why: why.Error()})
+}
+
+// addUnmirrored records a group whose change the upstream cluster has not confirmed.
+func (s *skipped) addUnmirrored(id string, why error) {
+	*s = append(*s, skipReason{what: phrase.Group(id), why: why.Error(), isUnmirrored: true})
 }
 
 // addPartition records a skipped partition. Partitions of one group with the same reason share an entry.
@@ -79,18 +90,30 @@ func (s skipped) totalFailure() error {
 	return s.list("nothing was done:")
 }
 
-// list returns an error with the heading and one line for each item.
+// list returns an error with the heading and one line for each item. Unmirrored items follow under their own heading.
 func (s skipped) list(heading string) error {
-	var text strings.Builder
-	text.WriteString(heading)
+	var unchanged, unmirrored strings.Builder
 	for _, r := range s {
+		text := &unchanged
+		if r.isUnmirrored {
+			text = &unmirrored
+		}
+
 		text.WriteString("\n  " + phrase.Escape(r.what))
 		if len(r.partitions) > 0 {
 			text.WriteString(" in " + strings.Join(r.partitions, ", "))
 		}
 		text.WriteString(": " + strings.ReplaceAll(r.why, "\n", "\n    "))
 	}
-	return errors.New(text.String())
+
+	var lists []string
+	if unchanged.Len() > 0 {
+		lists = append(lists, heading+unchanged.String())
+	}
+	if unmirrored.Len() > 0 {
+		lists = append(lists, unmirroredHeading+unmirrored.String())
+	}
+	return errors.New(strings.Join(lists, "\n"))
 }
 
 // eachGroup calls do for each group in turn and records failures in skips. It returns an error only if ctx is done.

@@ -63,6 +63,8 @@ func (k *kafkaClient) undoPositions(
 		k.dropRetiredTopics(ctx, plan)
 	}
 
+	plan.markDoubts()
+
 	// By naming this source, the user accepts the risk of its gaps.
 	if q.source == sourceSidecars {
 		plan.ignoreGaps(c)
@@ -73,7 +75,8 @@ func (k *kafkaClient) undoPositions(
 	}
 
 	wanted, unknown := plan.positions(q, skips)
-	if len(wanted) == 0 && hasGaps {
+	plan.reportUnrestored(c, q.group, skips)
+	if len(wanted) == 0 && len(plan.partitionsIn(inGap, inDeletedTopic)) > 0 {
 		return nil, skips.totalFailure()
 	}
 	if len(wanted) == 0 {
@@ -103,8 +106,8 @@ func (k *kafkaClient) dropRetiredTopics(ctx context.Context, plan *undoPlan) {
 	})
 }
 
-// positions returns the offsets to restore, and the names of the partitions without one. It adds to skips the
-// partitions that may have had an offset which the plan cannot restore, and each --topic that matches nothing.
+// positions returns the offsets to restore, and the names of the partitions without one. It adds to skips each
+// --topic that matches nothing.
 func (p *undoPlan) positions(q *historyQuery, skips *skipped) (wanted []position, unknown []string) {
 	partitions := slices.SortedFunc(maps.Keys(p.offsets), group.Partition.Compare)
 	for _, at := range partitions {
@@ -116,13 +119,8 @@ func (p *undoPlan) positions(q *historyQuery, skips *skipped) (wanted []position
 		switch {
 		case past.isRestorable():
 			wanted = append(wanted, target)
-		case past.state == inGap:
-			skips.addPartition(target, "no history covers that time")
-		default:
+		case past.isKnown() || past.isMissing():
 			unknown = append(unknown, phrase.Partition(at.Topic, at.Index))
-			if past.state == compacted {
-				skips.addPartition(target, "compaction has removed the commit, if there was one")
-			}
 		}
 	}
 

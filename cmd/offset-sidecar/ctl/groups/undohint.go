@@ -63,7 +63,7 @@ func (k *kafkaClient) printUndo(
 	printUndoOfFirstOffsets(c, firstOffsets)
 }
 
-// printUndoOfFirstOffsets prints how to revert n partitions that had no offset, which 'groups undo' leaves unchanged.
+// printUndoOfFirstOffsets prints how to revert n partitions that had no offset, which 'groups undo' cannot.
 func printUndoOfFirstOffsets(c *subcommand.Invocation, n int) {
 	if n > 0 {
 		phrase.Fprintf(c.Stdout, "%s had no offset before. To undo that, stop the consumers and use "+
@@ -88,6 +88,7 @@ func (k *kafkaClient) undoRestores(ctx context.Context, c *subcommand.Invocation
 		return false
 	}
 
+	plan.markDoubts()
 	for _, done := range changes {
 		past := plan.offsets[done.topicPartition()]
 		if !past.isRestorable() || past.Offset != done.oldOffset {

@@ -23,7 +23,7 @@ func (p *undoPlan) print(c *subcommand.Invocation, id string, s *server, unknown
 	p.printSource(c, s)
 
 	p.warnOfUnreadHistory(c)
-	p.warnOfRecreatedTopics(c)
+	p.warnOfUnverifiedTopics(c)
 	if len(unknown) > 0 {
 		fmt.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n%s\n\n",
 			strings.Join(unknown, ", "), p.whyUnknown(c))
@@ -57,7 +57,7 @@ func (p *undoPlan) printSource(c *subcommand.Invocation, s *server) {
 	}
 }
 
-// warnOfUnreadHistory warns if Kafka's history could not be read, and could have changed the plan.
+// warnOfUnreadHistory warns if Kafka's history could not be read, and could have made the plan repeat fewer records.
 func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
 	if p.kafkaErr == nil || errors.Is(p.kafkaErr, errNotMirrored) {
 		return
@@ -72,37 +72,20 @@ func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
 		return
 	}
 
-	_, oldest := p.ages()
-	isCoarse := oldest > time.Minute
-	mayMissCommits := p.local.Upstream || p.hasUnmarkedImports()
-	if isCoarse || mayMissCommits {
+	if _, oldest := p.ages(); oldest > time.Minute {
 		fmt.Fprintf(c.Stderr, "warning: Kafka may have later commits: %v\n\n", p.kafkaErr)
 	}
 }
 
-// warnOfRecreatedTopics names the topics whose commits in Kafka's history have no topic id. With an id, dropInvalid
-// detects a recreated topic.
-func (p *undoPlan) warnOfRecreatedTopics(c *subcommand.Invocation) {
-	var unverified, deleted []string
+// warnOfUnverifiedTopics names the topics whose commits in Kafka's history have no topic id, as on Kafka before 4.1.
+func (p *undoPlan) warnOfUnverifiedTopics(c *subcommand.Invocation) {
+	var unverified []string
 	for _, partition := range p.partitionsIn(inKafka) {
-		past := p.offsets[partition]
-		if !past.isRestorable() || past.TopicID != nil {
-			continue
-		}
-
-		// Kafka deletes a group's offsets along with their topic.
-		if p.kafka.Deleted[past.Topic] {
-			deleted = append(deleted, past.Topic)
-		} else {
+		if past := p.offsets[partition]; past.isRestorable() && past.TopicID == nil {
 			unverified = append(unverified, past.Topic)
 		}
 	}
 
-	if len(deleted) > 0 {
-		phrase.Fprintf(c.Stderr, "warning: %s may have been recreated: the group's offsets there were deleted "+
-			"after that time. In a recreated topic, this plan can skip records.\n\n",
-			strings.Join(slices.Compact(deleted), ", "))
-	}
 	if len(unverified) > 0 {
 		phrase.Fprintf(c.Stderr, "warning: these commits have no topic id; "+
 			"check that %s has not been recreated since.\n\n", strings.Join(slices.Compact(unverified), ", "))

@@ -55,11 +55,12 @@ type pastOffset struct {
 type pastState int
 
 const (
-	unrecorded pastState = iota // no history has an entry up to that time
-	compacted                   // likewise, but Kafka may have removed one
-	inGap                       // the sidecars have an entry, but the group may have been reset in Kafka after it
-	inSidecars                  // the sidecars' history has the offset or its deletion
-	inKafka                     // Kafka's has
+	unrecorded     pastState = iota // no history has an entry up to that time
+	compacted                       // likewise, but Kafka may have removed one
+	inGap                           // the sidecars have an entry, but the group may have been reset in Kafka after it
+	inSidecars                      // the sidecars' history has the offset or its deletion
+	inKafka                         // Kafka's has
+	inDeletedTopic                  // Kafka's has, but the topic may have been recreated since
 )
 
 func (o pastOffset) isMissing() bool    { return o.state == unrecorded || o.state == compacted }

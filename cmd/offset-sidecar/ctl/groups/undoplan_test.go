@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -51,6 +52,11 @@ func planOf(sidecars, kafka commits, prepare func(*undoPlan)) *undoPlan {
 		snapshot.Commits[c.TopicPartition()] = c
 		delete(snapshot.Missing, c.TopicPartition())
 	}
+	for _, c := range historyOf(kafka).Commits {
+		if c.Offset < 0 && c.At.After(p.then) {
+			snapshot.Deleted = map[string]bool{c.Topic: true}
+		}
+	}
 	p.readKafka(snapshot)
 	return p
 }
@@ -67,7 +73,7 @@ func transactional(p *undoPlan) {
 	p.local.Transactional = true
 }
 
-// undoCases has plans by name. want lists the restored PARTITION:OFFSET, and then the skipped partitions.
+// undoCases has plans by name. want lists the restored PARTITION:OFFSET, and then the partitions in doubt.
 type undoCases map[string]struct {
 	sidecars, kafka commits
 	prepare         func(*undoPlan)
@@ -77,15 +83,16 @@ type undoCases map[string]struct {
 func (cases undoCases) check(t *testing.T) {
 	t.Helper()
 	for name, c := range cases {
-		var skips skipped
-		wanted, _ := planOf(c.sidecars, c.kafka, c.prepare).positions(&historyQuery{group: "g"}, &skips)
+		plan := planOf(c.sidecars, c.kafka, c.prepare)
+		plan.markDoubts()
+		wanted, _ := plan.positions(&historyQuery{group: "g"}, new(skipped))
 
 		var results []string
 		for _, w := range wanted {
 			results = append(results, fmt.Sprint(w.Partition, ":", w.Offset))
 		}
-		for _, s := range skips {
-			results = append(results, s.partitions...)
+		for _, doubtful := range plan.partitionsIn(inGap, compacted, inDeletedTopic) {
+			results = append(results, listPartitions([]group.Partition{doubtful}))
 		}
 		if got := strings.Join(results, " "); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
@@ -134,6 +141,26 @@ func TestUndoNeedsKafkasHistoryInAGap(t *testing.T) {
 		"own transactions":   {commits{{1, 4, 120}, {1, 3, 20}, {0, 9, 20}}, nil, transactional, "0:9 1:3"},
 		"deleted":            {commits{{0, -1, 150}, {0, 9, 20}}, nil, anHourLater, "0:9"},
 		"deleted, then used": {commits{{0, 50, 160}, {0, -1, 150}, {0, 9, 20}}, nil, nil, "0:9"},
+	}.check(t)
+}
+
+// A direct reset of a group whose offsets are upstream leaves no trace in the sidecars' history.
+func TestUndoOfUpstreamOffsetsNeedsKafkasHistory(t *testing.T) {
+	denied := func(p *undoPlan) {
+		transactional(p)
+		p.kafkaErr = errors.New("denied")
+	}
+	undoCases{
+		"between commits":   {commits{{0, 12, 150}, {0, 9, 20}}, nil, denied, "t-0"},
+		"time of the entry": {commits{{0, 12, 150}, {0, 9, 100}}, nil, denied, "0:9"},
+	}.check(t)
+}
+
+func TestUndoRefusesTopicThatMayHaveBeenRecreated(t *testing.T) {
+	undoCases{
+		"offsets deleted": {nil, commits{{0, 3, 160}, {0, -1, 150}, {0, 9, 20}}, nil, "t-0"},
+		"at the start":    {nil, commits{{0, 3, 160}, {0, -1, 150}, {0, 0, 20}}, nil, "0:0"},
+		"no topic id":     {nil, commits{{0, 12, 160}, {0, 9, 20}}, nil, "0:9"},
 	}.check(t)
 }
 

@@ -1,0 +1,81 @@
+package groups
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// An undo writes no offset that could skip records, and fails in each partition that it leaves unchanged.
+
+// markDoubts keeps the plan from restoring the offsets that a history has, but that may not be the right ones.
+func (p *undoPlan) markDoubts() {
+	lacksKafka := p.kafkaErr != nil && !errors.Is(p.kafkaErr, errNotMirrored)
+	mayMissResets := lacksKafka && (p.local.Upstream || p.hasUnmarkedImports())
+
+	for partition, past := range p.offsets {
+		// Kafka deletes a group's offsets along with their topic. With a topic id, dropInvalid knows better.
+		mayBeRecreated := past.state == inKafka && past.TopicID == nil && p.kafka.Deleted[partition.Topic]
+
+		switch {
+		case past.Offset <= 0:
+			// That skips nothing in any log.
+		case mayBeRecreated:
+			past.state = inDeletedTopic
+		case past.state == inSidecars && mayMissResets && !p.isTimeOf(past.Commit):
+			past.state = inGap
+		}
+		p.offsets[partition] = past
+	}
+}
+
+// reportUnrestored adds the partitions that the plan cannot restore to skips, each with a command that moves it anyway.
+func (p *undoPlan) reportUnrestored(c *subcommand.Invocation, id string, skips *skipped) {
+	var inDeleted []change
+	var withoutOffset selection
+	for _, at := range p.partitionsIn(unrecorded, compacted, inGap, inDeletedTopic, inSidecars, inKafka) {
+		past := p.offsets[at]
+		target := position{Group: id, Topic: at.Topic, Partition: at.Index}
+
+		switch {
+		case past.isRestorable():
+		case past.state == inGap:
+			skips.addPartition(target, "no history covers that time")
+		case past.state == inDeletedTopic:
+			inDeleted = append(inDeleted, change{position: target, oldOffset: past.Offset})
+		case past.isKnown() && offsetIn(p.current, at.Topic, at.Index) == noOffset:
+			// It had no offset then, and has none now.
+		default:
+			withoutOffset.add(at.Topic, at.Index)
+		}
+	}
+
+	if len(inDeleted) > 0 {
+		skips.add(phrase.Group(id), fmt.Errorf("%s may have been recreated: the group's offsets there were deleted "+
+			"after that time, and its commits have no topic id. If only the offsets were deleted, run:\n%s",
+			phrase.ShortList(topicsOf(newPositions(inDeleted)), " and "), restoreCommand(c, inDeleted)))
+	}
+	if len(withoutOffset) > 0 {
+		skips.add(phrase.Group(id), p.noOffsetError(c, id, withoutOffset))
+	}
+}
+
+// noOffsetError explains the partitions in which no history has an offset as of the plan's time.
+func (p *undoPlan) noOffsetError(c *subcommand.Invocation, id string, targets selection) error {
+	var partitions []group.Partition
+	for _, t := range targets {
+		partitions = append(partitions, partitionOf(t))
+	}
+
+	reason := "no offset is recorded for that time in " + listPartitions(partitions)
+	if slices.ContainsFunc(partitions, func(at group.Partition) bool { return p.offsets[at].state == compacted }) {
+		reason += "; compaction has removed the commit, if there was one"
+	}
+	return fmt.Errorf("%s. To read the whole log there, run:\noffset-sidecar groups seek%s --to earliest%s %s",
+		reason, topicArgs(targets...), remote.ExecuteFlags(c), phrase.GroupArgs(id))
+}
