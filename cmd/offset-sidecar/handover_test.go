@@ -54,7 +54,8 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 		expectOutput("orders: owned by the sidecars\n", "adopt", "orders", "--execute")
 		expectRecord()
 		expectOutput("orders: owned by the sidecars\nNothing was changed.\n", "adopt", "orders")
-		expectOutput("other: unknown group", "handover", "orders", "other", "--execute")
+		expectError(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, exit.Partial, "group other exists nowhere",
+			"handover", "orders", "other", "--execute")
 		expectOutput("orders: owned by the upstream cluster\n", "handover", "orders")
 		expectRecord()
 
@@ -157,7 +158,7 @@ func TestHandoverNamesNoOwnerForMistypedGroup(t *testing.T) {
 		cmdtest.Commit(t, s.Addr(), "t", 5, "orders")
 		for _, flag := range []string{"--execute=false", "--execute"} {
 			code, out, stderr := call(t, nil, "handover", "ordres", flag, "--bootstrap", s.Addr())
-			if code != exit.OK || strings.Contains(out, "owned by") || !strings.Contains(stderr, "did you mean orders") {
+			if code != exit.Partial || strings.Contains(out, "owned by") || !strings.Contains(stderr, "did you mean orders") {
 				t.Errorf("%s: %d %s%s", flag, code, out, stderr)
 			}
 		}

@@ -87,7 +87,7 @@ func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 				text string
 			}
 			commands := map[string]result{
-				"groups export":            {0, exported},
+				"groups export":            {exit.Partial, exported},
 				"status":                   {0, "active is this sidecar"},
 				"members":                  {0, "alive"},
 				"wait":                     {0, ""},

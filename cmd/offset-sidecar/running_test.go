@@ -217,15 +217,16 @@ func TestMigrationListsGroupsOnlyToFindAnUnknownOne(t *testing.T) {
 		for _, test := range []struct {
 			command, group string
 			lists          int32
+			code           int
 		}{
-			{"adopt", "orders", 0},
-			{"handover", "orders", 0},
-			{"handover", "unknown", 1},
-			{"adopt", "unknown", 3}, // once more through the sidecar and once upstream, as in 'adopt --check'
+			{"adopt", "orders", 0, exit.OK},
+			{"handover", "orders", 0, exit.OK},
+			{"handover", "unknown", 1, exit.Partial},
+			{"adopt", "unknown", 3, exit.OK}, // once more through the sidecar and once upstream, as in 'adopt --check'
 		} {
 			lists.Store(0)
 			code, out, stderr := call(t, env, test.command, test.group)
-			if code != exit.OK || !strings.HasPrefix(out, test.group+": ") {
+			if code != test.code || !strings.HasPrefix(out, test.group+": ") {
 				t.Errorf("%s %s: %d %s%s", test.command, test.group, code, out, stderr)
 			}
 			if got := lists.Load(); got != test.lists {
@@ -246,7 +247,7 @@ func TestGroupsListOmitsAnUpstreamGroupOnlyIfItWasDeleted(t *testing.T) {
 			kafka.KeepControl()
 			return &kmsg.ListGroupsResponse{Version: req.GetVersion(), ErrorCode: int16(code.Load())}, nil, true
 		})
-		if status, out, stderr := call(t, env, "handover", "--execute", "orders"); status != exit.OK {
+		if status, out, stderr := call(t, env, "handover", "--execute", "orders"); status != exit.Partial {
 			t.Fatalf("%d %s%s", status, out, stderr)
 		}
 		wait.For(t, "the deleted group to be omitted", func() bool { // a slow upstream listing keeps it

@@ -60,15 +60,37 @@ func (all Pauses) Has(p Partition) bool { return all.Of(p) != nil }
 func (all Pauses) With(cmd *Command, now time.Time) Pauses {
 	rules := slices.Clone(all)
 	for _, target := range cmd.Targets {
-		rules = rules.add(Pause{
+		rule := Pause{
 			Topic:     target.Topic,
 			Partition: target.Partition,
 			Since:     now,
 			Until:     cmd.Until,
 			Resumed:   cmd.Action == ResumeAction,
-		})
+		}
+		outlasting := rules.outlasting(rule)
+		rules = append(rules.add(rule), outlasting...)
 	}
 	return rules
+}
+
+// outlasting returns the rules that have to follow a new one, so that its time limit does not end a narrower pause.
+func (all Pauses) outlasting(wide Pause) (kept Pauses) {
+	if wide.Resumed || wide.Until.IsZero() {
+		return nil
+	}
+
+	for _, rule := range all {
+		isNarrower := wide.covers(rule.target()) && rule.target() != wide.target()
+		endsLater := !rule.Resumed && (rule.Until.IsZero() || rule.Until.After(wide.Until))
+		switch {
+		case isNarrower && endsLater:
+			kept = append(kept, rule)
+		case isNarrower && kept.Has(rule.target()):
+			// It was an exception to a rule that is kept, and is one again when the new rule ends.
+			kept = append(kept, Pause{Topic: rule.Topic, Partition: rule.Partition, Since: wide.Since, Until: wide.Until})
+		}
+	}
+	return kept
 }
 
 // add appends a rule in place of those that it covers. It overwrites the receiver, so it is only for building a new

@@ -41,7 +41,7 @@ func TestUndoReadsKafkasHistory(t *testing.T) {
 					test(h)
 				})
 			}
-			run("broker", history.testBroker)
+			run("broker", func(h history) { h.testBroker(version == lab.Newest) })
 			run("lost-disk", history.testLostDisk)
 			run("transactions", func(h history) { h.testTransactions(k.Addrs()) })
 			run("sidecar-transactions", func(h history) { h.testTransactions(rig.StartSidecar(h.T, k).Addr()) })
@@ -79,7 +79,7 @@ func (h history) expect(addr, command string, wants ...string) string {
 	return out
 }
 
-func (h history) testBroker() {
+func (h history) testBroker(hasTopicIDs bool) {
 	broker, tooEarly := h.kafka.Addrs(), moment()
 	h.commit(50)
 	then := h.commit(20)
@@ -103,7 +103,13 @@ func (h history) testBroker() {
 	wait.For(h.T, "the tombstone is written", func() bool { return strings.Contains(h.try(broker, "history"), "0 deleted") })
 	h.expect(broker, "describe", "has no group")
 	h.expect(broker, "undo --to "+moment(), "exit status 1", "had been deleted at 20")
-	h.expect(broker, "undo --execute --to "+then, "were deleted at 20", "broker 0 - 20")
+
+	// Without topic ids in its commits, Kafka's history looks the same as after the topic's deletion.
+	if !hasTopicIDs {
+		h.expect(broker, "undo --execute --to "+then, "exit status 1", "may have been recreated", "groups seek --to 20 ")
+	} else {
+		h.expect(broker, "undo --execute --to "+then, "were deleted at 20", "broker 0 - 20")
+	}
 }
 
 func (h history) testLostDisk() {
@@ -193,7 +199,7 @@ func (h history) testRecreatedTopic() {
 	rig.RecreateTopic(h.T, h.kafka, h.name)
 	rig.Produce(h.T, h.kafka.Addrs(), h.name, 0, 100)
 	h.commit(3)
-	h.expect(h.kafka.Addrs(), "undo --to "+then, "been recreated")
+	h.expect(h.kafka.Addrs(), "undo --to "+then, "exit status 1", "been recreated")
 }
 
 func (h history) testCompaction() {
@@ -209,7 +215,7 @@ func (h history) testCompaction() {
 	})
 	rig.SeedOffset(h.T, h.admin, idle, 70, h.name) // the last record is in the active segment, which the cleaner ignores
 	h.expect(broker, "range --processed --from "+then, "exit status 1", "compacted-0: no history covers", "--written")
-	h.expect(broker, "undo --execute --to "+then, "exit status 3", "idle 0 70 15", "compacted-0: compaction has removed")
+	h.expect(broker, "undo --execute --to "+then, "exit status 3", "idle 0 70 15", "compacted-0; compaction has removed")
 	rig.Check(h.T, rig.VerifyOffset(h.T, h.admin, h.name, h.name, 60))
 }
 

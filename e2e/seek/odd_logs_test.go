@@ -52,9 +52,9 @@ func TestImportFromAnotherClusterSkipsNothing(t *testing.T) {
 		Allow("User:ANONYMOUS").AllowHosts()
 	_, err = oldAdmin.CreateACLs(rig.Context(t), onlyDescribe)
 	rig.Check(t, err)
-	wait.For(t, "a warning that the records cannot be read", func() bool {
+	wait.For(t, "a refusal because the records cannot be read", func() bool {
 		out, err := rig.TryCLI(t, args...)
-		return err == nil && strings.Contains(out, "were not checked") && strings.Contains(out, "TOPIC_AUTHORIZATION_FAILED")
+		return err != nil && strings.Contains(out, "cannot be compared") && strings.Contains(out, "TOPIC_AUTHORIZATION_FAILED")
 	})
 }
 

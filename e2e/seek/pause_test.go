@@ -51,5 +51,5 @@ func TestPauseWarnsIfItIsNotKeptUpstream(t *testing.T) {
 	g := rig.NewLiveGroup(t, k, rig.StartSidecar(t, k, "--upstream-offsets", "off").Addr(), "pause-private")
 	g.Join(t, rig.AllWorkers()["franz-go-eager-batch"])
 	g.WaitFlowing(t, 0)
-	rig.CheckContains(t, g.Run(t, "pause"), "warning: the pause is stored only in the sidecars", "--upstream-offsets")
+	rig.CheckContains(t, g.Run(t, "pause"), "warning: the pause is in force, but stored only in the sidecars", "--upstream-offsets")
 }

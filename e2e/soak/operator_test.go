@@ -5,7 +5,6 @@ package soak
 import (
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
@@ -37,7 +36,7 @@ func (f *injection) run(args ...string) error {
 		f.log.Printf("operator: %v through %s", args, p.name)
 		out, err := lab.Run(nil, binary, append(args, "--execute", "--bootstrap", p.Addr())...)
 		f.log.Printf("operator: failed=%t\n%s", err != nil, out)
-		if err == nil && !strings.Contains(out, "stored only in the sidecars") { // a recovery may lose that
+		if err == nil {
 			return nil
 		}
 		time.Sleep(time.Second)

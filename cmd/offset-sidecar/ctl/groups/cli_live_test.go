@@ -301,7 +301,7 @@ func TestResetOfStoppedGroupDiscardsDeferredCommit(t *testing.T) {
 	} {
 		memnet.Run(t, args, func(t *testing.T) {
 			g := startCommittingGroup(t)
-			cmdtest.Commit(t, g.sidecar, "t", 4, "blue")
+			g.expect("seek blue --topic t --to 4 --execute", exit.OK)
 			file := cmdtest.File(t, "o.json", `[{"group":"g","topic":"t","partition":1,"offset":4,"metadata":"m"}]`)
 			args := strings.Replace(args, "FILE", file, 1)
 			g.expect("import "+file+" --live --execute", exit.OK, "up to a minute")

@@ -216,3 +216,15 @@ func TestUndoFailsInPartitionThatWasFirstCommittedLater(t *testing.T) {
 		g.expectOffsets("g,t,0,3 g,t,1,0")
 	})
 }
+
+func TestCloneFailsWhereDestinationKeepsItsOwnOffset(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startIdleGroup(t)
+		g.commitEach(g.sidecar, 3)
+		cmdtest.Commit(t, g.sidecar, "t", 9, "green")
+
+		g.expect("clone g green --execute", exit.Partial, "green in t-1: keeps its own offset", "groups delete")
+		g.expectOffsets("g,t,0,3 green,t,0,3 green,t,1,9")
+	})
+}

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // groupsClone implements 'groups clone'.
@@ -16,7 +18,7 @@ func groupsClone(c *subcommand.Invocation) error {
 	source := c.Args[0]
 	destination := c.Args[1]
 
-	positions := func(ctx context.Context, kafka *kafkaClient, _ *skipped) ([]position, error) {
+	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
 		if _, err := kafka.findGroup(ctx, source); err != nil {
 			return nil, err
 		}
@@ -29,7 +31,21 @@ func groupsClone(c *subcommand.Invocation) error {
 		if len(wanted) == 0 {
 			return nil, fmt.Errorf("group %s has no committed offsets", phrase.Group(source))
 		}
-		return wanted, nil
+		return wanted, kafka.reportLeftovers(ctx, c, destination, committed, skips)
 	}
 	return resetGroup(c, destination, fromGroup, positions)
+}
+
+// reportLeftovers adds to skips the partitions in which a clone would keep an offset that its source does not have.
+func (k *kafkaClient) reportLeftovers(
+	ctx context.Context, c *subcommand.Invocation, destination string, cloned kadm.OffsetResponses, skips *skipped,
+) error {
+	existing, err := k.CommittedOffsets(ctx, destination)
+	for _, p := range positionsOf(destination, existing) {
+		if offsetIn(cloned, p.Topic, p.Partition) == noOffset {
+			skips.addPartition(p, "keeps its own offset, because the source has none; for an exact copy, "+
+				"first run 'offset-sidecar groups delete%s %s'", remote.ExecuteFlags(c), phrase.GroupArgs(destination))
+		}
+	}
+	return err
 }

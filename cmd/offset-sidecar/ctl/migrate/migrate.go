@@ -166,7 +166,7 @@ func (m *migration) follow(ctx context.Context) error {
 		if !m.c.Bool("execute") {
 			phrase.Fprintf(out.progress, "%s\n", subcommand.DryRunNotice(len(pending) > 0))
 		} else if len(pending) == 0 {
-			m.refused = errors.Join(m.refused, m.configError(ctx))
+			m.printWarnings(ctx)
 			m.printUndo()
 		}
 		if !m.c.Bool("execute") || len(pending) == 0 {
@@ -204,20 +204,18 @@ func (m *migration) printUndo() {
 		opposite, remote.ExecuteFlags(m.c), phrase.GroupArgs(m.groups...))
 }
 
-// configError names the groups whose last migration did not copy all of their configuration. It ignores a failure of
-// the query, which older sidecars do not know.
-func (m *migration) configError(ctx context.Context) (incomplete error) {
+// printWarnings names the groups whose last migration did not copy all of their configuration. It ignores errors, which
+// older sidecars return.
+func (m *migration) printWarnings(ctx context.Context) {
 	resp, err := command.HomesRequest(command.WarningQuery, m.groups, true).RequestWith(ctx, m.kafka.Raw)
 	if err != nil {
-		return nil
+		return
 	}
 	for _, r := range resp.Resources {
 		if r.ErrorCode == 0 && r.ErrorMessage != nil && *r.ErrorMessage != "" {
-			incomplete = errors.Join(incomplete, fmt.Errorf("group %s is migrated, but: %s",
-				phrase.Group(r.ResourceName), phrase.Escape(*r.ErrorMessage)))
+			phrase.Fprintf(m.c.Stderr, "warning: group %s: %s\n", phrase.Group(r.ResourceName), *r.ErrorMessage)
 		}
 	}
-	return incomplete
 }
 
 // GroupOwner is an element of the JSON output of 'adopt'. The keys mean the same as in a group's report.

@@ -9,6 +9,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -84,7 +86,8 @@ func (m *migration) checkUnusedGroup(
 	return unusedNotice(id) + ". Ready to migrate? " + status.Verdict + phrase.DidYouMean(id, listed.Groups()), true
 }
 
-// findUnusedGroups returns a notice for each group of a handover that the sidecars do not know.
+// findUnusedGroups returns a notice for each group of a handover that the sidecars do not know. If the upstream
+// cluster does not know it either, the command fails, because the group that was meant stays with the sidecars.
 func (m *migration) findUnusedGroups(ctx context.Context) (notices map[string]string) {
 	notices, m.unused = map[string]string{}, map[string]bool{}
 	listed, complete, _ := findGroups(ctx, m.kafka, m.groups, m.owners) // on error, there is just no notice
@@ -95,6 +98,9 @@ func (m *migration) findUnusedGroups(ctx context.Context) (notices map[string]st
 			notices[id] = hiddenNotice(id)
 		default:
 			m.unused[id] = true
+			if described, err := lookup.Describe(ctx, m.kafka.Raw, id); err == nil && described.Type == api.NoGroup {
+				m.refused = errors.Join(m.refused, fmt.Errorf("group %s exists nowhere; check its spelling", phrase.Group(id)))
+			}
 			notices[id] = unusedNotice(id) + phrase.DidYouMean(id, listed.Groups())
 		}
 	}
