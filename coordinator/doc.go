@@ -45,6 +45,7 @@
 // group (ownershiploop.go). Package router asks it about every request, and relays, rejects or parks those that are not
 // served locally. Package mirror carries out its actions, such as imports, claims and offset writes, on other
 // goroutines. Groups without an offset can get an initial position from --start (startrules.go).
+// Paused partitions can also get the start of their log (pausedstarts.go).
 //
 // # Reports and lag
 //
