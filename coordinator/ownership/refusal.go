@@ -76,3 +76,14 @@ func (m *Machine) refuse(e *entry, id string) Decision {
 	why := m.refusalOf(e, id)
 	return Decision{Verdict: Reject, Code: why.code, Reason: group.RejectOther, Problem: why.Problem}
 }
+
+// DeniedTopics returns the topics in which a group's commits are refused, because the sidecars lack the ACL to write
+// them upstream. The offsets that were rejected are retried, which shows when it is granted. The caller must not modify
+// the result.
+func (m *Machine) DeniedTopics(id string) []string {
+	e := m.entries[id]
+	if e == nil || !m.cfg.RequireImport {
+		return nil
+	}
+	return e.sync.denied
+}

@@ -50,6 +50,7 @@ type syncState struct {
 	batchSequence uint64                     // when the last batch began
 	batchChecked  bool                       // its topics have been refreshed
 	rejected      error                      // why it has skipped some offsets
+	denied        deniedTopics               // those that the last complete batch has skipped
 	wroteAt       time.Time                  // when it ended
 	writeBytes    int                        // replaces maxWriteBytes unless it is 0
 
@@ -107,6 +108,7 @@ func (s *syncState) noteAdopted(now time.Time) {
 func (s *syncState) noteNoDifference() {
 	s.clearBehind()
 	s.rejected = nil
+	s.denied = nil
 }
 
 func (s *syncState) markBehind(now time.Time) { s.behind.begin(now) }
@@ -177,6 +179,7 @@ func (s *syncState) noteRejection(err error) {
 
 func (s *syncState) endBatch(now time.Time) {
 	s.batch = nil
+	s.denied, _ = errors.AsType[deniedTopics](s.rejected)
 	s.wroteAt = now
 	s.clearBehind()
 }

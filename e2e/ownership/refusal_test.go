@@ -51,9 +51,12 @@ func expectClientsReport(t *testing.T, s *lab.Sidecar, topic, group string, repo
 			if owned := m.Assignment(); len(owned) > 0 {
 				t.Fatalf("%s was assigned %v", name, owned)
 			}
-			if !slices.ContainsFunc(m.Lines(), report.MatchString) {
+			lines := m.Lines()
+			i := slices.IndexFunc(lines, report.MatchString)
+			if i < 0 {
 				return fmt.Errorf("%s has not reported the refusal:\n%s", name, m.Tail(20))
 			}
+			t.Logf("%s reports: %.200s", name, lines[i])
 			return nil
 		})
 		m.Kill()

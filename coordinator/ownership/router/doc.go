@@ -6,6 +6,7 @@
 //	router.go          Route
 //	split.go           a request for several groups is split if they get different verdicts
 //	pending.go         errors in place of offsets that are in open upstream transactions, or that ACLs hide
+//	deniedtopics.go    errors for commits that the sidecars may not write upstream
 //	rewinds.go         the response to a tool's rewind or deletion waits for the upstream cluster
 //	rejections.go      why a request was rejected, for the log and reports
 //

@@ -202,6 +202,7 @@ func (rt *Router) routeEach(r *queue.Request, ids []string) (serve bool) {
 func (rt *Router) carryOut(r *queue.Request, id string, d ownership.Decision) (serve bool) {
 	switch d.Verdict {
 	case ownership.Serve:
+		rt.refuseDeniedTopics(r)
 		rt.delayIfRewind(r, id)
 		return rt.undoEviction(r, id)
 	case ownership.Relay:

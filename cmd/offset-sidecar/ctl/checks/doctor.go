@@ -319,7 +319,7 @@ func (d *doctor) checkTopics(ctx context.Context) {
 		d.warn("topics", "if topics exist, grant Describe on them; an unauthenticated client is User:ANONYMOUS",
 			"no topics are visible")
 	case len(denied) > 0:
-		d.warn("topics", "grant Read on them, unless clients authenticate with their own credentials",
+		d.warn("topics", "grant Read on those that your groups consume; until then their commits are refused",
 			"the sidecar has no Read ACL on %d of %s: %s",
 			len(denied), phrase.Quantity(seen, "topic"), phrase.ShortList(denied, " and "))
 	default:
