@@ -60,12 +60,13 @@
 // # Import state
 //
 // A join or commit waits until the group is imported or deleting. A stale group goes ahead if Kafka does not respond,
-// except for offset fetches while it has no members.
+// except for offset fetches while it has no members. A group that Kafka denies is refused in every state.
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read
 //	imported     the local offsets are the newest              deleting  offsets are deleted or expire
-//	                                                           stale     the claim lapses, or others are found
+//	                                                           stale     the claim lapses, others are found, or a
+//	                                                                     member starts without Kafka's word
 //	                                                           released  ReleaseAll has written them
 //	                                                           idle      unused for IdleAfter
 //	deleting     likewise, but the deleted offsets may still   imported  upstream has deleted them, or has -1

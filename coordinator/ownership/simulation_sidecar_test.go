@@ -73,7 +73,8 @@ func (c *simSidecar) activate(lapsed bool) {
 	c.machine = ownership.New(ownership.Config{
 		Modes: ownership.Modes{Other: ownership.MirrorOffsets}, MirrorEvery: time.Second, RequestTimeout: simTimeout,
 		Topics: simTopics{}, UpstreamID: func() string { return "upstream" }, DiskFull: never, LogBusy: never,
-		RejectDirect: c.rejectDirect, MirrorPromptly: true, Recovery: func() ownership.Recovery { return c.recovery },
+		RequireImport: c.requireImport,
+		RejectDirect:  c.rejectDirect, MirrorPromptly: true, Recovery: func() ownership.Recovery { return c.recovery },
 	}, c.state)
 	c.serving, c.released = true, false
 	c.apply(c.state.Activate(c.now, c.term))

@@ -85,6 +85,7 @@ func runSeeds(t *testing.T, seeds int, story func(*simulation)) {
 			s := &simulation{t: t, Rand: rand.New(rand.NewPCG(seed, 1)), now: time.Unix(1e9, 0), end: 1 << 40}
 			s.start, s.transactional = s.now, []int{0, 100, 100, 50}[s.IntN(4)]
 			s.upstream, s.rejectDirect = simNewUpstream(s), s.chance(30)
+			s.requireImport = seed%4 != 0
 			s.sidecar = s.startCluster("main")
 			story(s)
 		})
@@ -105,6 +106,7 @@ type simulation struct {
 	sidecar         *simSidecar // the first cluster, which alone remains after the faults
 	consumers       []*simConsumer
 	rejectDirect    bool
+	requireImport   bool
 	assigns, kip848 bool // the kind of consumers, if they are not classic members
 	oldUpstream     bool // it lacks KIP-848
 	transactional   int  // the percentage of consumers that use transactions

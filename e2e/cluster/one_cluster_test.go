@@ -191,13 +191,12 @@ func testRecoveryInMixedCluster(t *testing.T, version string) {
 	rig.Produce(t, p.kafka.Addrs(), p.name, 0, 10)
 	p.commit(older, 9)
 
-	// That version cannot confirm that Kafka has the new offset.
-	var warning []string
-	if version == rig.VersionWithRecovery {
-		warning = []string{"stored only in the sidecars", "older version"}
+	out, err := rig.TryCLI(t, "groups", "seek", p.name, "--topic", p.name, "--to", "2", "--execute", "--bootstrap", older.Addr())
+	if version == rig.VersionWithRecovery { // it cannot confirm that Kafka has the new offset
+		rig.CheckContains(t, fmt.Sprint(out, err), "exit status 3", "not confirmed by Kafka", "older version")
+	} else {
+		rig.Check(t, err)
 	}
-	rig.RunCLI(t, []string{"groups", "seek", p.name, "--topic", p.name, "--to", "2", "--execute", "--bootstrap", older.Addr()},
-		warning...)
 
 	p.replace(p.Sidecars[1:]...)
 	p.waitForOneCluster(2)
