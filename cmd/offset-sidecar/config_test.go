@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // --listen without a host binds loopback, so it does not conflict with the same port on other addresses.
@@ -17,12 +19,26 @@ func TestListenOnLoopback(t *testing.T) {
 
 // The variables that Kubernetes sets for a Service named offset-sidecar are not reported.
 func TestUnknownVariablesAreReported(t *testing.T) {
-	i := start(t, []string{"OFFSET_SIDECAR_UPSTREEM=a:1", "OFFSET_SIDECAR_LOG_LEVEL=info",
+	i := start(t, []string{"OFFSET_SIDECAR_FROM_THE_FUTURE=a:1", "OFFSET_SIDECAR_LOG_LEVEL=info",
 		"OFFSET_SIDECAR_SERVICE_HOST=10.0.0.1", "OFFSET_SIDECAR_PORT=tcp://10.0.0.1:1",
 		"OFFSET_SIDECAR_PORT_19092_TCP_ADDR=10.0.0.1", "OFFSET_SIDECAR_SERVICE_PORT_KAFKA=1"}, standaloneArgs(t)...)
 	i.Sidecar(t)
 	if log := i.Stderr.String(); strings.Count(log, "unknown environment variables") != 1 ||
-		!strings.Contains(log, `"names":"OFFSET_SIDECAR_UPSTREEM"`) {
+		!strings.Contains(log, `"names":"OFFSET_SIDECAR_FROM_THE_FUTURE"`) {
 		t.Error(log)
+	}
+}
+
+// With the default instead, an experiment would move the real group in Kafka.
+func TestMisspelledVariableStopsTheStart(t *testing.T) {
+	program.ExpectError(t, []string{"OFFSET_SIDECAR_UPSTREAM_OFFSET=off"}, exit.Usage,
+		"did you mean OFFSET_SIDECAR_UPSTREAM_OFFSETS?", standaloneArgs(t)...)
+}
+
+func TestRepeatedUpstreamOffsetsAreCombined(t *testing.T) {
+	_, out, _ := call(t, nil, "config", "print", "--upstream", "a:1",
+		"--upstream-offsets", "off", "--upstream-offsets", "x=import")
+	if !strings.Contains(out, "upstream-offsets: off,x=import") {
+		t.Error(out)
 	}
 }

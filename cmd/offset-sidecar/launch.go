@@ -41,6 +41,9 @@ func (l *launcher) serve(
 	c *subcommand.Invocation, child *daemon.Command, config *settings.Config, logger *slog.Logger,
 	onReady func(*daemon.Sidecar) error,
 ) error {
+	if err := c.CheckVariables(); err != nil {
+		return exit.UsageError(err)
+	}
 	if names := settings.UnknownVariables(c.Environ()); names != nil {
 		logger.Warn("ignoring unknown environment variables", "names", strings.Join(names, " "),
 			"hint", "'offset-sidecar run --help' lists the settings")

@@ -4,16 +4,21 @@ import "strings"
 
 // DidYouMean returns "; did you mean X?" for the known name closest to name, or "" if none is close.
 func DidYouMean(name string, known []string) string {
+	if best := Closest(name, known); best != "" {
+		return "; did you mean " + Escape(best) + "?"
+	}
+	return ""
+}
+
+// Closest returns the known name of which name may be a misspelling, or "".
+func Closest(name string, known []string) string {
 	best, bestDistance := "", min(len([]rune(name))/3, 3)+1
 	for _, other := range known {
 		if d := editDistance(name, other, bestDistance); d < bestDistance && other != name {
 			best, bestDistance = other, d
 		}
 	}
-	if best == "" {
-		return ""
-	}
-	return "; did you mean " + Escape(best) + "?"
+	return best
 }
 
 // editDistance returns the number of insertions, deletions, substitutions and adjacent transpositions that turn a into

@@ -275,7 +275,7 @@ var All = []Setting{
 		Usage: "stop the sidecar on a plain POST to /quitquitquit at --admin, for batch jobs; " +
 			"any local process can send one",
 		set: func(c *Config, v string) error { return parseBool(&c.Admin.Quit, v) }},
-	{Name: "upstream-offsets", Common: true, Default: "mirror", Arg: "MODE[,PATTERN=MODE…]",
+	{Name: "upstream-offsets", Common: true, Default: "mirror", Repeatable: true, Arg: "MODE[,PATTERN=MODE…]",
 		excludedFrom: []string{"dev"},
 		Usage: "how to treat offsets in the upstream cluster: " +
 			"mirror imports them on a group's first use and writes commits back; " +

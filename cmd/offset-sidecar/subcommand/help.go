@@ -132,14 +132,30 @@ func sortFlags(flags []cli.Flag) []cli.Flag {
 // WithEnvHints appends unknown OFFSET_SIDECAR_* variables to err, because a misspelled name may explain a missing
 // setting.
 func (c *Invocation) WithEnvHints(err error) error {
-	const prefix = "OFFSET_SIDECAR_"
-	var known []string
-	for i := range settings.All {
-		known = append(known, strings.TrimPrefix(settings.All[i].Env(), prefix))
-	}
 	for _, name := range settings.UnknownVariables(c.Environ()) {
-		err = fmt.Errorf("%w; unknown environment variable %s%s",
-			err, name, phrase.SuggestCommand(strings.TrimPrefix(name, prefix), known, prefix, ""))
+		err = fmt.Errorf("%w; unknown environment variable %s%s", err, name,
+			phrase.SuggestCommand(strings.TrimPrefix(name, variablePrefix), variableSuffixes(), variablePrefix, ""))
 	}
 	return err
+}
+
+// CheckVariables returns an error if an unknown variable is almost the name of a setting. The default that would apply
+// instead may be what the user wanted to avoid. Any other may be meant for another version.
+func (c *Invocation) CheckVariables() error {
+	for _, name := range settings.UnknownVariables(c.Environ()) {
+		if meant := phrase.Closest(strings.TrimPrefix(name, variablePrefix), variableSuffixes()); meant != "" {
+			return fmt.Errorf("unknown environment variable %s: did you mean %s?", name, variablePrefix+meant)
+		}
+	}
+	return nil
+}
+
+const variablePrefix = "OFFSET_SIDECAR_"
+
+// variableSuffixes returns the names of the settings' variables, without variablePrefix.
+func variableSuffixes() (suffixes []string) {
+	for i := range settings.All {
+		suffixes = append(suffixes, strings.TrimPrefix(settings.All[i].Env(), variablePrefix))
+	}
+	return suffixes
 }
