@@ -17,7 +17,7 @@ const (
 	VersionWithSeeks    = "0.3.0"
 	VersionWithRecovery = "0.4.0"
 	VersionWithViews    = "0.5.0" // the first whose commands need no admin port
-	VersionLatest       = "0.7.0"
+	VersionLatest       = "0.8.0"
 )
 
 // CheckRollingUpgrade upgrades a cluster, on the same data directories, while a group of each protocol reads. In every
