@@ -406,6 +406,7 @@ func (c *Coordinator) deactivate(why string) {
 		c.mirror.SetGuardedAt(c.guardedAt(a))
 	}
 	c.router.Deactivate()
+	c.withdrawWatches()
 	c.ownership.Deactivate()
 	c.mirror.Publish(ownership.Status{})
 	c.logger.Info("coordinator is inactive", "term", a.term, "why", why, "unanswered", len(c.calls))

@@ -109,6 +109,7 @@ type Coordinator struct {
 	status           publishedStatus // whether it serves requests
 	activationStatus publishedStatus // whether there is an activation, which may be waiting for the lease
 	silence          atomic.Pointer[SilenceReport]
+	watcher          atomic.Pointer[Watcher]
 
 	// The remaining fields belong to the event loop.
 	state                *group.State
@@ -126,6 +127,7 @@ type Coordinator struct {
 	refreshSlowUntil     time.Time                  // set when a refresh of known topics is slow
 	noIDRefreshSlowUntil time.Time                  // likewise, for an OffsetFetch of topics without IDs
 	verifier             verifier
+	watches              publishedWatches
 	watchdogAt           time.Time // when the loop must next wake; set while active
 	diskFull             bool      // while set, no request that may write is executed
 	diskCheckedAt        time.Time // when the disk was last checked
@@ -391,6 +393,8 @@ func (c *Coordinator) applyEffects(now time.Time, call uint64, effects group.Eff
 
 // queueEffects queues records for the log and parks replies.
 func (c *Coordinator) queueEffects(now time.Time, call uint64, effects group.Effects) {
+	c.publishWatches()
+
 	a := c.activation
 	a.add(call, effects)
 	for _, r := range effects.Rebalances {

@@ -18,6 +18,7 @@ func (p *Proxy) Replace(next Backend) {
 	// This comes first, so that a session that sees the new coordinator also sees that its calls are not meant for it.
 	p.clusterChanges.Add(1)
 
+	next.Coordinator.SetWatcher(localWatcher{p})
 	next.replaced = make(chan struct{})
 	previous := p.current.Swap(&next)
 	close(previous.replaced)

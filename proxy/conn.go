@@ -35,6 +35,7 @@ type conn struct {
 	registration      registration
 	saslPassthrough   bool         // the client logged in itself, so only primary is authenticated as it
 	servedLocally     bool         // has sent a group request, or read the offsets topic
+	watchRound        uint64       // the last readTracker round in which it has sent a Fetch
 	guarded           guardedTopic // see lentlogin.go
 	acls              *clientACLs  // nil unless Config.CheckACLs is set; the pointer never changes
 

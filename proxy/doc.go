@@ -14,6 +14,8 @@
 //   - The coordinator is told about members whose process has exited (clients.go, departures.go). A sidecar
 //     that is stopping leaves the group for them (members.go, leave.go).
 //   - Sidecars tell each other when they last heard from members, so a failover restarts no session (silence.go).
+//   - During a live seek, the coordinator is told which offsets the consumers fetch in its partitions (watches.go,
+//     reads.go). At other times, Fetch requests are not decoded for that.
 //   - A recovery closes no client connection, and resubmits no request to the new cluster (backend.go).
 //   - A librdkafka producer that waits for a coordinator that it has discarded is woken up (transactions.go).
 //   - A producer's Produce and TxnOffsetCommit requests wait up to 500 ms for each other (txnturns.go).
@@ -111,6 +113,7 @@
 //	group requests       session, call, calltimeout, delivery, admission, parked, joinbackoff, backend, ask, view
 //	other sidecars       forward, link, linkpause, stream, peers, peerconns, peerio
 //	our own members      clients, members, ownmember, departures, leave, silence, memberprogress, consumerprogress
+//	live seeks           watches, reads
 //	transactions         transactions, txnturns
 //	logins               login, lentlogin, acls
 //	tracing              spans, recordtraces
@@ -125,7 +128,7 @@
 //	per link                      write, closeIfSilent
 //	per peer connection           ServePeer, which reads, and write
 //	per proxy                     saveTableLoop, maintainListeners, resumeSessions, followActive, watchForSuspension,
-//	                              reportSilence
+//	                              reportSilence, reportReads
 //
 // Shutdown stops them all.
 package proxy

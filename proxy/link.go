@@ -2,7 +2,9 @@ package proxy
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -65,6 +68,9 @@ func newLink(f *forwarder, to activePeer, conn net.Conn) *link {
 		wake:    make(chan struct{}, 1),
 		done:    make(chan struct{}),
 		streams: map[uint32]*stream{},
+
+		// This asks for the watches, which must arrive before any response.
+		queue: []outgoing{{kind: wire.PeerReads, payload: listMessage(wire.PeerReads, []core.Read{})}},
 	}
 }
 
@@ -306,14 +312,16 @@ func (l *link) closeIfSilent() {
 func (l *link) read() error {
 	p := l.forwarder.proxy
 	in := newPeerReader(l.conn, maxPeerResponse+wire.PeerOverhead)
+	hasGotWatches := false
 	for {
 		m, err := in.next()
 		if err != nil {
 			return err
 		}
 
-		// PeerSilence is sent unasked, so it does not show that our requests arrive.
-		if m.Kind != wire.PeerSilence && !l.receivedSinceTick.Load() {
+		// Messages that are sent unasked do not show that our requests arrive.
+		isUnasked := m.Kind == wire.PeerSilence || m.Kind == wire.PeerWatches
+		if !isUnasked && !l.receivedSinceTick.Load() {
 			l.receivedSinceTick.Store(true)
 		}
 
@@ -321,6 +329,13 @@ func (l *link) read() error {
 		case wire.PeerSilence:
 			report := coordinator.SilenceReport{Members: parseSilences(m.Frame), At: time.Now()}
 			p.backend().Coordinator.SetSilence(&report)
+		case wire.PeerWatches:
+			var watches []core.Watch
+			if err := json.Unmarshal(m.Frame, &watches); err != nil {
+				return fmt.Errorf("%w: malformed watches: %w", errPeerProtocol, err)
+			}
+			p.reads.setWatches(watches, hasGotWatches)
+			hasGotWatches = true
 		case wire.PeerTrace:
 			p.config.Tracer.ForceTracing(m.Group, time.Duration(m.Deadline)*time.Millisecond)
 		case wire.PeerResponse:

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -174,6 +175,7 @@ func (c *peerConn) read() error {
 		c.respond(peerResponse{message: traceMessage(group, left)})
 	}
 
+	defer c.proxy.published.unsubscribe(c)
 	for {
 		m, err := c.in.next()
 		if err != nil {
@@ -201,6 +203,15 @@ func (c *peerConn) handle(m *wire.PeerMessage) error {
 	case wire.PeerSilence:
 		if silent, active := c.proxy.backend().Coordinator.ReportSilence(parseSilences(m.Frame)); active {
 			c.respond(peerResponse{message: silenceMessage(silent)})
+		}
+	case wire.PeerReads:
+		var reads []core.Read
+		if err := json.Unmarshal(m.Frame, &reads); err != nil {
+			return fmt.Errorf("%w: malformed reads: %w", errPeerProtocol, err)
+		}
+		c.proxy.published.subscribe(c)
+		if len(reads) > 0 {
+			c.proxy.backend().Coordinator.ReportReads(c.nodeName, reads)
 		}
 	case wire.PeerPing:
 		c.respond(peerResponse{})

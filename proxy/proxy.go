@@ -85,6 +85,9 @@ type Coordinator interface {
 	// ReportSilence and SetSilence let members' sessions continue across a failover (silence.go).
 	ReportSilence(heard core.Silences) (silent core.Silences, active bool)
 	SetSilence(*coordinator.SilenceReport)
+	// SetWatcher and ReportReads let the coordinator judge live seeks by what the consumers fetch (watches.go).
+	SetWatcher(coordinator.Watcher)
+	ReportReads(via string, reads []core.Read)
 	// AllowsTransactions reports whether a client may commit a group's offsets in transactions.
 	AllowsTransactions(id string, by core.Client) bool
 	// TransactionDenied notifies the coordinator that the upstream rejected the client's AddOffsetsToTxn with code.
@@ -151,6 +154,8 @@ type Proxy struct {
 	leaveMu      slowlock.Mutex // held while members are removed (leave.go)
 	txnTurns     txnTurns
 	gaps         gapDetector
+	reads        readTracker
+	published    publishedWatches
 	recordTraces *recordTraces // nil unless RecordLinks is in effect
 	rebind       chan struct{} // capacity 1; a bind has failed and must be retried
 
@@ -203,6 +208,8 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 	}
 
 	p.parked.wake = make(chan struct{}, 1)
+	p.published.subscribers = map[*peerConn]bool{}
+	p.reads.wake = make(chan struct{}, 1)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.table.init(p)
 	p.forwarder.init(p)
@@ -241,6 +248,8 @@ func (p *Proxy) Start() error {
 	go p.maintainListeners()
 	go p.resumeSessions()
 	p.running.Go(p.watchForSuspension)
+	p.running.Go(p.reportReads)
+	p.backend().Coordinator.SetWatcher(localWatcher{p})
 	if p.backend().Peers != nil {
 		p.running.Add(1)
 		go p.forwarder.followActive()

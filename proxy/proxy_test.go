@@ -34,6 +34,8 @@ type echo struct {
 }
 
 func (e *echo) ReportSilence(group.Silences) (group.Silences, bool) { return nil, false }
+func (e *echo) SetWatcher(coordinator.Watcher)                      {}
+func (e *echo) ReportReads(string, []group.Read)                    {}
 func (e *echo) SetSilence(*coordinator.SilenceReport)               {}
 
 func (e *echo) Closed(session group.Session) {

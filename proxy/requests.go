@@ -109,6 +109,12 @@ func (c *conn) readRequest() error {
 		}
 	}
 
+	if h.APIKey == keyFetch && c.proxy.reads.isWatching() {
+		if err := c.observeFetch(h, total); err != nil {
+			return err
+		}
+	}
+
 	// Requests that are not for the upstream are read whole anyway, and dispatch inspects them.
 	if r.inspect != nil && r.toUpstream() {
 		r, err = c.inspect(h, r, total)

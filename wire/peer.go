@@ -20,6 +20,8 @@ const (
 	PeerTrace                        // either direction: trace a group's requests for a while
 	PeerGone                         // the process behind a member's session has exited
 	PeerSilence                      // either direction: how long ago members were last heard from
+	PeerWatches                      // from the active side: the partitions whose Fetch requests to report
+	PeerReads                        // from the dialing side: such a report
 )
 
 // PeerCode is the result of a forwarded request.
@@ -55,7 +57,7 @@ type PeerMessage struct {
 
 	Code  PeerCode // PeerResponse
 	Error int16    // PeerResponse with PeerRefused: Kafka's error code
-	Frame []byte   // PeerRequest, PeerResponse: the Kafka frame, or why it was refused; PeerSilence: the members
+	Frame []byte   // PeerRequest, PeerResponse: the Kafka frame, or why it was refused; other kinds: their list
 }
 
 // PeerOverhead is an upper bound on the size of a message, excluding its frame. It does not cover the strings of
@@ -159,7 +161,7 @@ func ParsePeer(message []byte) (PeerMessage, error) {
 		m.Group = string(r.bytes(int(uint16(r.int16()))))
 	case PeerGone:
 		copy(m.Session[:], r.bytes(16))
-	case PeerSilence:
+	case PeerSilence, PeerWatches, PeerReads:
 		fixedSize = false
 	case PeerClose, PeerPing, PeerPong:
 	default:

@@ -53,8 +53,9 @@ type control struct {
 
 	writeDue     controlWrite
 	revocation   revocation
-	removalSince time.Time       // when the deadline of Removal began
-	fenced       map[string]bool // the client ids of the members that removeAllMembers has removed
+	removalSince time.Time            // when the deadline of Removal began
+	lastReplayAt map[uint32]time.Time // by readerID: when each last advanced between the offsets of a rewind
+	fenced       map[string]bool      // the client ids of the members that removeAllMembers has removed
 }
 
 // install replaces the replicated state, and makes c the control of its group if it is not already.
@@ -62,6 +63,9 @@ func (c *control) install(s *State, state Control) {
 	c.Control = state
 	c.indexSeeks()
 	c.timer.handler = c
+	if c.lastReplayAt == nil {
+		c.lastReplayAt = map[uint32]time.Time{}
+	}
 
 	if s.controls == nil {
 		s.controls = map[string]*control{}
@@ -73,6 +77,7 @@ func (c *control) install(s *State, state Control) {
 func (c *control) uninstall(s *State) {
 	s.timers.cancel(&c.timer)
 	delete(s.controls, c.group.id)
+	s.controlChanges++
 }
 
 // withholds reports whether a seek or a pause keeps a partition from being assigned.
@@ -84,7 +89,7 @@ func (c *control) pauses(p Partition) bool { return c.Pauses.Has(p) && !c.isChan
 // isBusy reports whether the control waits for members. c may be nil.
 func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isRevoking()) }
 
-// isPending reports whether there is a pause, an unwritten seek, a deferred commit, or a wait for removed members.
+// isPending reports whether there is a pause, an offset that a seek is about to store, or a wait for removed members.
 // These would be lost if the group expired or were handed over. c may be nil.
 func (c *control) isPending() bool {
 	if c == nil {
@@ -220,7 +225,7 @@ func (c *control) expire(s *State) {
 
 	c.removeLateForSeek(s)
 	c.removeLateForPause(s)
-	c.storeDeferredCommits(s)
+	c.checkDeferredCommits(s)
 	c.dropOldSeeks(s)
 
 	c.advance(s)

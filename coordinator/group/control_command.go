@@ -48,6 +48,8 @@ type Target struct {
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset,omitempty"`   // for a seek or a reset
 	Metadata  string `json:"metadata,omitempty"` // for a seek
+	// OnlyForward makes a seek keep the group's offset, if its consumers get past Offset before that is written.
+	OnlyForward bool `json:"only_forward,omitempty"`
 }
 
 // AllPartitions is the Partition of a Target that covers a topic or the whole group.
@@ -175,15 +177,13 @@ func (c *control) planSeek(s *State, cmd *Command, topics Topics) (Control, *Pro
 
 	// If space is short, forget the seeks that are kept only to be reported.
 	if len(encodeJSON(planned.Seeks)) > maxSeekBytes {
-		planned.Seeks = slices.DeleteFunc(planned.Seeks, func(seek Seek) bool {
-			return !seek.hasOffsetToStore() && !seek.isGuarded(s.now)
-		})
+		planned.Seeks = slices.DeleteFunc(planned.Seeks, func(seek Seek) bool { return !seek.isNeeded() })
 	}
 
 	if len(encodeJSON(planned.Seeks)) > maxSeekBytes {
 		return Control{}, &Problem{
 			Cause: "too many partitions would be following a seek at once",
-			Hint:  "seek one topic at a time, and wait a minute after each has been followed",
+			Hint:  "seek one topic at a time, and wait until each has been replayed, and a minute more",
 		}
 	}
 	return planned, nil

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -27,6 +28,40 @@ func (c *control) ownsAny(member string, matches func(Partition) bool) bool {
 // owns is ownsAny for one partition.
 func (c *control) owns(member string, p Partition) bool {
 	return c.ownsAny(member, func(owned Partition) bool { return owned == p })
+}
+
+// ownedBy returns the partitions for which owns is true.
+func (c *control) ownedBy(member string) (owned []Partition) {
+	c.ownsAny(member, func(p Partition) bool {
+		owned = append(owned, p)
+		return false
+	})
+	return owned
+}
+
+// lastSenders iterates over the members' ids, with the origin of each one's last request. It omits the members that
+// have not been heard from since the failover.
+func (c *control) lastSenders() iter.Seq2[string, sender] {
+	return func(yield func(string, sender) bool) {
+		visit := func(id string, history *connectionHistory) bool {
+			return len(history.connections) == 0 || yield(id, history.sender)
+		}
+
+		switch g := c.group.machine().(type) {
+		case *classicGroup:
+			for _, m := range g.members {
+				if !visit(m.id, &m.connectionHistory) {
+					return
+				}
+			}
+		case *consumerGroup:
+			for _, m := range g.byID {
+				if !visit(m.id, &m.connectionHistory) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // hasOwner reports whether any member owns a partition.

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -52,6 +53,7 @@ func (c *control) isLarge() bool { return len(c.Seeks) > largeSeekPartitions }
 func (s *State) flushControls() {
 	for _, c := range s.changedControls {
 		c.writeDue = noWriteDue
+		s.controlChanges++
 
 		switch {
 		case s.controls[c.group.id] != c:
@@ -60,7 +62,7 @@ func (s *State) flushControls() {
 			c.uninstall(s)
 			Editor{s}.Put(ControlRecord, c.group.id, nil)
 		default:
-			Editor{s}.Put(ControlRecord, c.group.id, encodeJSON(c.Control))
+			Editor{s}.Put(ControlRecord, c.group.id, encodeControl(c.Control))
 			c.scheduleTick(s)
 		}
 	}
@@ -83,8 +85,7 @@ func (s *State) loadControls() {
 // loadControl builds a group's control from its record. Every wait for members starts again, because they could not
 // reach a coordinator during the failover.
 func (s *State) loadControl(g *group) {
-	var stored Control
-	decodeJSON(s.Lookup(ControlRecord, g.id), &stored)
+	stored := decodeControl(s.Lookup(ControlRecord, g.id))
 
 	c := &control{group: g}
 	c.install(s, stored)
@@ -111,6 +112,27 @@ func (s *State) deleteControl(id string) {
 
 // controlVersion starts the values of the control and events records. JSON follows it.
 const controlVersion int16 = 1
+
+// encodeControl returns the value of a control record. It hides the deferred commits from 0.8.0, which would store them
+// after a failover whatever the consumers have read.
+func encodeControl(c Control) []byte {
+	c.Seeks = slices.Clone(c.Seeks)
+	for i := range c.Seeks {
+		seek := &c.Seeks[i]
+		seek.Held, seek.Deferred = seek.Deferred, 0
+	}
+	return encodeJSON(c)
+}
+
+// decodeControl is the inverse of encodeControl.
+func decodeControl(value []byte) (c Control) {
+	decodeJSON(value, &c)
+	for i := range c.Seeks {
+		seek := &c.Seeks[i]
+		seek.Deferred, seek.Held = cmp.Or(seek.Held, seek.Deferred), 0
+	}
+	return c
+}
 
 // encodeJSON returns the value of a control or events record.
 func encodeJSON(v any) []byte {

@@ -20,7 +20,7 @@
 //
 //	restarts and retries  restart, resume, silence, session, consumer_delivery
 //	seeks and pauses      control, control_{command,events,frameworks,members,record}
-//	                      pause, pause_{removal,rules}, seek, seek_{guard,progress,revocation}
+//	                      pause, pause_{removal,rules}, seek, seek_{guard,progress,reads,revocation}
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
 //	ownership             edit, base, start, consumer_handover
 //	diagnostics           activity, cause, classic_cause, commithistory, departures, describe, jumps, overview,
@@ -124,7 +124,8 @@
 //	          a position left           fetches the offset     a higher one
 //	Withheld ────────────────► Written ──────────────► Fetched ───────────► Committed
 //
-// It ends as Ignored instead if the owner keeps its old position, and as Replaced if a client outside the group
+// Whether the owner reads from the new offset is judged by its Fetch requests, which its sidecar reports
+// (seek_reads.go). The seek ends as Ignored if it reads elsewhere, and as Replaced if a client outside the group
 // commits.
 //
 // # Diagnostics

@@ -42,6 +42,9 @@ import (
 //	pause, resume G [orders[/0]]… [for=D]       likewise; stalled=MEMBER or deadline=D lets any remove late members
 //	pause G start=orders/0:5…                   likewise, with offsets for the partitions that have none
 //	control G, events G                         print its pauses and seeks, or its events
+//	watches                                     print the partitions whose Fetch requests the sidecars must report
+//	reads CLIENT orders/0:5 [start=S] [via=X]   report the offset that a client has last asked for
+//	log-end orders/0:5                          report where the log ended after a seek was written
 //	quiet                                       stop printing records
 //	state                                       print the groups, members, offsets and sessions
 //
@@ -141,6 +144,14 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 	case "seek", "pause", "resume":
 		s.command(&out, d)
 		s.checkParked()
+	case "reads":
+		s.report(&out, d)
+	case "log-end":
+		s.setLogEnd(d)
+	case "watches":
+		for _, w := range s.state.Watches() {
+			fmt.Fprintf(&out, "%s/%d from %d\n", w.Topic, w.Partition, w.Offset)
+		}
 	case "control":
 		s.showControl(&out, d.CmdArgs[0].Key)
 	case "events":

@@ -12,41 +12,18 @@ import (
 //
 //   - any commit from a member that has not fetched the offset;
 //   - after that, a commit below the new offset;
-//   - after a backward seek, a commit at or above the old offset. That may also come from a consumer that has caught
-//     up, and most never repeat a commit. So it is deferred until the guard ends, and dropped if a lower one follows.
+//   - after a rewind, a commit at or past the old offset. That may also come from a consumer that has caught up, and
+//     most never repeat a commit. So it is deferred, and stored only once the consumer has asked for the records up to
+//     it, and has then committed nothing lower for settleAfter (seek_reads.go).
 //
-// The guard ends guardFor after the fetch. It trusts the partition's owner sooner if that sends a commit that cannot be
-// stale, or commits more than maxStaleCommits different offsets, which one leftover batch would not.
+// A commit past the point where the log ended when the seek was written cannot be stale. It ends the guard, as does a
+// deferred commit that is stored.
+
 const (
-	guardFor        = time.Minute
-	maxStaleCommits = 2
+	settleAfter = time.Minute
+	// recentSeek is how long after a seek a commit from outside the group may still be a removed member's.
+	recentSeek = time.Minute
 )
-
-// readerTrust is the evidence that a seek's reader commits its real position, and not that of a leftover batch. Once
-// earned, trust lasts until the seek has another reader.
-type readerTrust struct {
-	isEarned        bool
-	doubtfulCommits int32 // not counting repeats
-	lastOffset      int64 // of the last doubtful commit
-}
-
-// noteFreshCommit records a commit that cannot be stale.
-func (t *readerTrust) noteFreshCommit() { t.isEarned = true }
-
-// noteDoubtfulCommit records a commit that may be stale. A repeat of the last one shows no progress, and does not
-// count.
-func (t *readerTrust) noteDoubtfulCommit(offset int64) {
-	isRepeat := t.doubtfulCommits > 0 && offset == t.lastOffset
-	if isRepeat {
-		return
-	}
-
-	t.doubtfulCommits++
-	t.lastOffset = offset
-	if t.doubtfulCommits > maxStaleCommits {
-		t.isEarned = true
-	}
-}
 
 // noteFetch advances the guarded seeks in the partitions whose owner has sent the current OffsetFetch. Other clients,
 // such as lag monitors, change nothing. c may be nil.
@@ -59,7 +36,7 @@ func (c *control) noteFetch(s *State, req *kmsg.OffsetFetchRequestGroup, topic s
 	for _, index := range partitions {
 		p := Partition{topic, index}
 		seek := c.seekOf[p]
-		if seek == nil || !seek.isGuarded(s.now) {
+		if seek == nil || !seek.isGuarded() {
 			continue
 		}
 
@@ -68,15 +45,18 @@ func (c *control) noteFetch(s *State, req *kmsg.OffsetFetchRequestGroup, topic s
 			senders = c.possibleSenders(s, stringOrEmpty(req.MemberID))
 		}
 		ownerIndex := slices.IndexFunc(senders, func(id string) bool { return c.owns(id, p) })
-		if ownerIndex < 0 {
-			continue
+		if ownerIndex >= 0 {
+			c.setReader(s, seek, senders[ownerIndex])
 		}
+	}
+}
 
-		// A reader that fetches again keeps its trust and its deferred commit.
-		if owner := senders[ownerIndex]; !seek.isReader(owner) {
-			seek.setReader(owner, s.now)
-			c.markProgress(s)
-		}
+// setReader records that a member consumes the partition of a seek. A member that already does keeps its deferred
+// commit.
+func (c *control) setReader(s *State, seek *Seek, member string) {
+	if !seek.isReader(member) {
+		seek.changeReader(member, s.now)
+		c.markProgress(s)
 	}
 }
 
@@ -84,11 +64,13 @@ func (c *control) noteFetch(s *State, req *kmsg.OffsetFetchRequestGroup, topic s
 type commitKind uint8
 
 const (
-	neutralCommit     commitKind = iota // is stored, and says nothing about the seek
-	staleCommit                         // is dropped
-	outsideCommit                       // is stored, and replaces the seek
-	commitBeforeFetch                   // see Seek.admitBeforeFetch
-	commitAfterFetch                    // see Seek.admitAfterFetch
+	neutralCommit  commitKind = iota // is stored, and says nothing about the seek
+	staleCommit                      // is dropped
+	outsideCommit                    // is stored, and replaces the seek
+	ignoringCommit                   // is stored; its sender reads new records, and has never fetched the offset
+	doubtfulCommit                   // is deferred
+	replayCommit                     // is stored; it lies between the offsets of a rewind
+	finalCommit                      // is stored, and ends the guard
 )
 
 // admitCommit advances the seek in the partition of a valid commit, and reports whether to store the commit. The client
@@ -98,30 +80,34 @@ func (c *control) admitCommit(s *State, member, topic string, commit *kmsg.Offse
 	if seek == nil {
 		return true
 	}
+	before := seek.progress()
 
-	phaseBefore := seek.Phase
-	deferredBefore := seek.Deferred
-
-	var isAdmitted bool
-	switch c.classifyCommit(s, seek, member, commit.Offset) {
-	case neutralCommit:
-		isAdmitted = true
-	case staleCommit:
-		isAdmitted = false
-	case outsideCommit:
-		seek.becomeReplaced()
-		isAdmitted = true
-	case commitBeforeFetch:
-		isAdmitted = seek.admitBeforeFetch(s.now, c.seekDeadline())
-	case commitAfterFetch:
-		isAdmitted = seek.admitAfterFetch(s.now, commit.Offset, stringOrEmpty(commit.Metadata))
+	// A member can get a partition without fetching its offset again, as when it has kept its position.
+	isNewOwner := seek.isGuarded() && seek.Phase != Written && !seek.isReader(member) && c.owns(member, seek.partition())
+	if isNewOwner {
+		seek.changeReader(member, s.now)
 	}
 
-	// A deferred commit is older than this one, and must not overwrite it later.
+	kind := c.classifyCommit(s, seek, member, commit.Offset)
+	switch kind {
+	case outsideCommit:
+		seek.becomeReplaced()
+	case ignoringCommit:
+		seek.becomeIgnored(s.now)
+	case doubtfulCommit:
+		seek.deferCommit(commit.Offset, stringOrEmpty(commit.Metadata))
+	case replayCommit:
+		c.noteReplay(s, seek, commit.Offset)
+	case finalCommit:
+		seek.settle()
+	}
+
+	// A deferred commit is older than one that is stored, and must not overwrite it later.
+	isAdmitted := kind != staleCommit && kind != doubtfulCommit
 	if isAdmitted {
 		seek.dropDeferred()
 	}
-	if seek.Phase != phaseBefore || seek.Deferred != deferredBefore {
+	if seek.progress() != before {
 		c.markProgress(s)
 	}
 	return isAdmitted
@@ -130,11 +116,11 @@ func (c *control) admitCommit(s *State, member, topic string, commit *kmsg.Offse
 // classifyCommit returns what the current request's commit of an offset means for a seek. It changes nothing.
 func (c *control) classifyCommit(s *State, seek *Seek, member string, offset int64) commitKind {
 	// There is nothing to protect before the offset is written, or after the seek has failed.
-	if seek.Phase == Withheld || seek.Phase == Ignored || seek.Phase == Replaced {
+	if !seek.isInForce() {
 		return neutralCommit
 	}
 
-	isRecent := seek.age(s.now) < guardFor
+	isRecent := seek.age(s.now) < recentSeek
 	if c.group.machine().info().empty {
 		// A removed aiokafka consumer commits without a generation, which an empty group accepts.
 		if isRecent && c.wasRemoved(s.in.Client.ID) {
@@ -144,19 +130,43 @@ func (c *control) classifyCommit(s *State, seek *Seek, member string, offset int
 	}
 
 	switch {
-	case seek.Phase == Written && c.owns(member, seek.partition()):
-		return commitBeforeFetch
+	case seek.Settled:
+		return neutralCommit
+	case seek.Phase == Written && seek.isNewRecord(offset) && c.owns(member, seek.partition()):
+		return ignoringCommit
 	case seek.Phase == Written && !isRecent && c.staysUnassigned(seek.partition()):
 		// No owner will ever fetch the offset, so the guard would drop these commits forever.
 		return outsideCommit
-	case seek.isGuarded(s.now) && !seek.isReader(member):
+	case !seek.isReader(member):
 		// kafka-go even commits for partitions that it no longer has.
+		return staleCommit
+	}
+	return seek.classifyReadersCommit(offset)
+}
+
+// classifyReadersCommit is classifyCommit for the member that has fetched the offset of a guarded seek.
+func (seek *Seek) classifyReadersCommit(offset int64) commitKind {
+	switch {
+	case offset < seek.Offset:
 		return staleCommit
 	case offset == seek.Offset:
 		// This proves nothing: aiokafka commits it in the background, even while the application hangs.
 		return neutralCommit
-	default:
-		return commitAfterFetch
+	case !seek.isRewind() || seek.isNewRecord(offset):
+		return finalCommit
+	case offset < seek.From:
+		return replayCommit
+	}
+	return doubtfulCommit
+}
+
+// noteReplay records a commit between the offsets of a rewind, before it is stored.
+func (c *control) noteReplay(s *State, seek *Seek, offset int64) {
+	seek.becomeReplayed()
+
+	// Many clients repeat their last commit, which shows no work.
+	if stored, _ := c.storedOffset(s, seek); stored.offset != offset {
+		c.lastReplayAt[seek.Reader] = s.now
 	}
 }
 
@@ -169,22 +179,50 @@ func (c *control) staysUnassigned(p Partition) bool {
 	return c.group.machine().info().state == stable.String()
 }
 
-// storeDeferredCommits stores the deferred commits whose guard has ended.
-func (c *control) storeDeferredCommits(s *State) {
+// noteReached records that the reader has asked for the records up to its deferred commit, and stores that commit once
+// this has been true for settleAfter.
+func (c *control) noteReached(s *State, seek *Seek) {
+	seek.reader.reach(seek.Deferred, s.now)
+
+	// A consumer may fetch several partitions, and then replay them one at a time. If it has not begun this one, the
+	// time counts from its last progress in another.
+	quietSince := seek.reader.reachedAt
+	if replayedAt := c.lastReplayAt[seek.Reader]; !seek.reader.hasReplayed && replayedAt.After(quietSince) {
+		quietSince = replayedAt
+	}
+	if s.now.Sub(quietSince) < settleAfter {
+		return
+	}
+
+	// The commit is out of date if the offset has since been deleted, imported, or advanced at least as far.
+	stored, exists := c.storedOffset(s, seek)
+	if exists && !stored.imported && stored.offset < seek.Deferred {
+		s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Deferred, seek.reader.deferredMetadata)
+	}
+	seek.settle()
+	c.markChanged(s)
+}
+
+// checkDeferredCommits drops the deferred commits of members that have left, whose replay may have been cut short. It
+// also handles the readers whose Fetch requests no sidecar reports: only a commit in the replay vouches for those.
+func (c *control) checkDeferredCommits(s *State) {
+	if !slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.hasDeferred() }) {
+		return
+	}
+
+	isMember := map[uint32]bool{}
+	for m := range c.group.machine().eachMember() {
+		isMember[readerID(m.id)] = true
+	}
+
 	for i := range c.Seeks {
-		seek := &c.Seeks[i]
-
-		// A Withheld seek has inherited its deferred commit from the previous one, and is about to replace it.
-		if !seek.hasDeferred() || seek.Phase == Withheld || seek.isGuarded(s.now) {
-			continue
+		switch seek := &c.Seeks[i]; {
+		case !seek.hasDeferred():
+		case !isMember[seek.Reader]:
+			seek.dropDeferred()
+			c.markChanged(s)
+		case !seek.reader.isReported && seek.reader.hasReplayed:
+			c.noteReached(s, seek)
 		}
-
-		// The commit is out of date if the offset has since been deleted, imported, or advanced at least as far.
-		stored, exists := c.storedOffset(s, seek)
-		if exists && !stored.imported && stored.offset < seek.Deferred {
-			s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Deferred, seek.deferredMetadata)
-		}
-		seek.dropDeferred()
-		c.markChanged(s)
 	}
 }

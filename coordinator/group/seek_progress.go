@@ -10,7 +10,10 @@ const (
 	// abandonSeekAfter is when a seek that is still Withheld is given up. One can be that old after a rollback to a
 	// version without seeks and another upgrade.
 	abandonSeekAfter = time.Hour
-	// reportSeekFor is how long a finished seek stays visible.
+	// guardRewindFor is how long after its fetch a rewind is kept if its guard does not end otherwise. No batch takes
+	// that long.
+	guardRewindFor = time.Hour
+	// reportSeekFor is how long any other seek is kept after its fetch.
 	reportSeekFor = 10 * time.Minute
 )
 
@@ -22,32 +25,57 @@ const (
 	Withheld  SeekPhase = "releasing" // the partition is withheld until no member has it
 	Written   SeekPhase = "written"   // the offset is stored
 	Fetched   SeekPhase = "fetched"   // the partition's owner has fetched it
-	Committed SeekPhase = "committed" // and has then committed a higher one
+	Committed SeekPhase = "committed" // and has then committed a higher one, which may be stale
 
 	Ignored  SeekPhase = "ignored"  // the owner has continued from its old position, and its commits count again
 	Replaced SeekPhase = "replaced" // a client outside the group has committed another offset
 )
 
-// Seek is the progress of a seek in one partition. Only the functions in this file change it.
+// Seek is a seek in one partition. Only the functions in this file change its progress.
 type Seek struct {
 	Target
-	TopicID []byte    `json:"topic_id,omitempty"`
-	Command string    `json:"command"` // its Command.ID
-	Phase   SeekPhase `json:"phase"`
-	From    int64     `json:"from"`     // the offset that it replaces; -1 if there is none
-	Since   int64     `json:"since_ms"` // Unix milliseconds when it was last requested, written or fetched
-	// Deferred is a commit that was acknowledged but is not stored yet, because it may be stale; or 0.
+	TopicID []byte `json:"topic_id,omitempty"`
+	Command string `json:"command"` // its Command.ID
+	From    int64  `json:"from"`    // the offset that it replaces; -1 if there is none
+	// Interrupts is set if it has replaced a guarded rewind. Its consumer may then be far beyond From.
+	Interrupts bool `json:"interrupts,omitempty"`
+
+	Phase SeekPhase `json:"phase"`
+	Since int64     `json:"since_ms"` // Unix milliseconds when it was last requested, written or fetched
+	Start Start     `json:"start,omitempty"`
+	// Deferred is a commit that was acknowledged but is not stored, because it may be stale; or 0.
 	Deferred int64 `json:"deferred,omitempty"`
-	// Reader is a checksum of the id of the member that has last fetched the offset, while the guard lasts.
+	// Held takes the place of Deferred in the control record. See encodeControl.
+	Held int64 `json:"held,omitempty"`
+	// Reader is the readerID of the member that has last consumed the partition, while the guard lasts.
 	Reader uint32 `json:"reader,omitempty"`
+	// Settled is set once the guard has ended.
+	Settled bool `json:"settled,omitempty"`
 
 	// The remaining fields are not replicated. Losing them in a failover only makes the guard and the report
 	// more cautious.
-	droppingSince    time.Time // when the owner first committed without having fetched the offset
-	trust            readerTrust
-	deferredMetadata string
-	isReplayed       bool // a reader has committed an offset between those of a rewind
+	reader        readerEvidence
+	isReplayed    bool      // a reader has committed an offset between those of a rewind
+	strayingSince time.Time // when the owner was first reported to read elsewhere
+	logEnd        int64     // at some time after the offset was written
+	hasLogEnd     bool
 }
+
+// seekProgress has the replicated fields of a Seek that its consumers change.
+type seekProgress struct {
+	phase    SeekPhase
+	start    Start
+	deferred int64
+	reader   uint32
+	settled  bool
+}
+
+func (seek *Seek) progress() seekProgress {
+	return seekProgress{seek.Phase, seek.Start, seek.Deferred, seek.Reader, seek.Settled}
+}
+
+// readerID returns a short form of a member id.
+func readerID(member string) uint32 { return crc([]byte(member)) }
 
 // newSeeks returns a Withheld seek for each target of a command.
 func (s *State) newSeeks(g *group, cmd *Command, topics Topics) (seeks []Seek) {
@@ -72,10 +100,9 @@ func mergeSeeks(older, newer []Seek) []Seek {
 	}
 
 	for _, seek := range newer {
-		// The consumer may have read as far as a deferred commit, so that is the position which the new seek replaces.
-		if previous := byPartition[seek.partition()]; previous.hasDeferred() {
-			seek.From = previous.Deferred
-			seek.Deferred = previous.Deferred
+		if previous, exists := byPartition[seek.partition()]; exists {
+			stillInterrupts := previous.Phase == Withheld && previous.Interrupts
+			seek.Interrupts = previous.guardsRewind() || stillInterrupts
 		}
 		byPartition[seek.partition()] = seek
 	}
@@ -89,11 +116,13 @@ func mergeSeeks(older, newer []Seek) []Seek {
 // since the seek was requested.
 func (seek *Seek) updateFrom(stored int64) {
 	// A failover may have kept the seek's offset and lost only the control record.
-	isOwnWrite := stored == seek.Offset
+	if stored == seek.Offset {
+		return
+	}
 
-	// With a deferred commit, From already has a later position than the stored one. See mergeSeeks.
-	if !isOwnWrite && !seek.hasDeferred() {
-		seek.From = stored
+	seek.From = stored
+	if seek.OnlyForward {
+		seek.Offset = max(seek.Offset, stored)
 	}
 }
 
@@ -101,100 +130,123 @@ func (seek *Seek) updateFrom(stored int64) {
 func (seek *Seek) becomeWritten(now time.Time) {
 	seek.Phase = Written
 	seek.Since = now.UnixMilli()
-	seek.dropDeferred()
 }
 
-// setReader records that an owner of the partition has fetched the offset. Only the first such fetch starts the
-// guard's time, so that a change of owner does not prolong it.
-func (seek *Seek) setReader(member string, now time.Time) {
+// changeReader records that another member consumes the partition. Only the first one starts the seek's time, so that
+// a change of owner does not prolong the guard.
+func (seek *Seek) changeReader(member string, now time.Time) {
 	if seek.Phase == Written {
 		seek.Phase = Fetched
 		seek.Since = now.UnixMilli()
 	}
-	seek.Reader = crc([]byte(member))
-	seek.trust = readerTrust{}
 
 	// This reader starts from the stored offset. Storing its predecessor's commit later could skip records.
+	seek.dropDeferred()
+	seek.Reader = readerID(member)
+	seek.reader = readerEvidence{}
+}
+
+// becomeFollowed records that an owner has asked for the records at the new offset.
+func (seek *Seek) becomeFollowed() { seek.Start = AtTarget }
+
+// stray records that the owner has only asked for other records, and gives up on it after strayLimit.
+func (seek *Seek) stray(now time.Time) {
+	seek.Start = Elsewhere
+	if seek.strayingSince.IsZero() {
+		seek.strayingSince = now
+	}
+	if now.Sub(seek.strayingSince) >= strayLimit {
+		seek.becomeIgnored(now)
+	}
+}
+
+// becomeIgnored records that the owner does not read from the new offset.
+func (seek *Seek) becomeIgnored(now time.Time) {
+	seek.Phase = Ignored
+	seek.Since = now.UnixMilli()
 	seek.dropDeferred()
 }
 
 // becomeReplaced records that a client which does not consume the partition as a member has committed in it.
 func (seek *Seek) becomeReplaced() { seek.Phase = Replaced }
 
-// admitBeforeFetch handles a commit from an owner that has not fetched the offset, and reports whether to store it.
-// Such commits are dropped. If they continue for the whole deadline, the owner has kept its position and will never
-// fetch, so the seek ends as Ignored.
-func (seek *Seek) admitBeforeFetch(now time.Time, deadline time.Duration) bool {
-	if seek.droppingSince.IsZero() {
-		seek.droppingSince = now
-	}
-	if now.Sub(seek.droppingSince) < deadline {
-		return false
-	}
-
-	seek.Phase = Ignored
-	seek.Since = now.UnixMilli()
-	return true
+// becomeReplayed records a commit between the offsets of a rewind.
+func (seek *Seek) becomeReplayed() {
+	seek.Phase = Committed
+	seek.isReplayed = true
+	seek.reader.hasReplayed = true
 }
 
-// admitAfterFetch handles a commit of any offset but the seek's own in the phase Fetched or Committed, and reports
-// whether to store it now. seek_guard.go has the rules.
-func (seek *Seek) admitAfterFetch(now time.Time, offset int64, metadata string) bool {
-	isBelowTarget := offset < seek.Offset
-	if !isBelowTarget {
-		seek.Phase = Committed
+// deferCommit keeps a commit that may be stale. One that is lower than the last shows that the last was.
+func (seek *Seek) deferCommit(offset int64, metadata string) {
+	if offset < seek.Deferred {
+		seek.dropDeferred()
 	}
-
-	isBackward := seek.Offset < seek.From
-	reachesOldPosition := isBackward && offset >= seek.From
-	if isBelowTarget || reachesOldPosition {
-		seek.trust.noteDoubtfulCommit(offset)
-	} else {
-		seek.trust.noteFreshCommit()
-		seek.isReplayed = isBackward
-	}
-
-	if seek.isGuarded(now) && !seek.trust.isEarned {
-		// The reader may really have caught up, and may never repeat this commit.
-		if reachesOldPosition {
-			seek.Deferred = offset
-			seek.deferredMetadata = metadata
-		}
-		return false
-	}
-
-	// A reader that has only ever committed below the target has kept its old position.
-	if seek.Phase == Fetched {
-		seek.Phase = Ignored
-	}
-	return true
+	seek.Phase = Committed
+	seek.Deferred = offset
+	seek.reader.deferredMetadata = metadata
 }
 
-func (seek *Seek) dropDeferred() { seek.Deferred = 0 }
+func (seek *Seek) dropDeferred() {
+	seek.Deferred = 0
+	seek.reader.forgetReached()
+}
+
+// settle ends the guard after a commit that no stale one can follow.
+func (seek *Seek) settle() {
+	seek.Phase = Committed
+	seek.Settled = true
+	seek.dropDeferred()
+}
+
+func (seek *Seek) setLogEnd(end int64) {
+	seek.logEnd = end
+	seek.hasLogEnd = true
+}
+
+// isNewRecord reports whether a commit is known to cover a record that was produced after the offset was written.
+func (seek *Seek) isNewRecord(commit int64) bool {
+	return seek.hasLogEnd && commit > max(seek.logEnd, seek.From)
+}
 
 func (seek *Seek) hasDeferred() bool { return seek.Deferred != 0 }
 
-// hasOffsetToStore reports whether the seek's own offset or a deferred commit is still to be stored.
-func (seek *Seek) hasOffsetToStore() bool { return seek.Phase == Withheld || seek.hasDeferred() }
+// hasOffsetToStore reports whether the seek's own offset or a deferred commit is about to be stored.
+func (seek *Seek) hasOffsetToStore() bool { return seek.Phase == Withheld || seek.reader.hasReached() }
+
+// isRewind reports whether the seek may be meant to have records read again. A consumer is usually somewhat beyond its
+// stored offset, and can be anywhere if it has none.
+func (seek *Seek) isRewind() bool {
+	return !seek.OnlyForward && (seek.Offset <= seek.From || seek.From < 0 || seek.Interrupts)
+}
 
 // age returns how long ago the seek was last requested, written or fetched.
 func (seek *Seek) age(now time.Time) time.Duration { return now.Sub(time.UnixMilli(seek.Since)) }
 
-// isGuarded reports whether the offset is protected from stale commits: from its write until guardFor after its fetch.
-func (seek *Seek) isGuarded(now time.Time) bool {
-	switch seek.Phase {
-	case Written:
-		return true
-	case Fetched, Committed:
-		return seek.age(now) < guardFor
-	default:
-		return false
-	}
+// isInForce reports whether the offset is written, and the seek has not failed.
+func (seek *Seek) isInForce() bool {
+	return seek.Phase == Written || seek.Phase == Fetched || seek.Phase == Committed
 }
 
-// isReader reports whether a member is the last one that has fetched the offset. While the seek is Written, none is.
+// isGuarded reports whether the offset is protected from stale commits.
+func (seek *Seek) isGuarded() bool { return seek.isInForce() && !seek.Settled }
+
+func (seek *Seek) guardsRewind() bool { return seek.isGuarded() && seek.isRewind() }
+
+// isWatched reports whether the sidecars must report the Fetch requests for the partition.
+func (seek *Seek) isWatched() bool {
+	awaitsStart := seek.isInForce() && seek.Start != AtTarget
+	return awaitsStart || seek.guardsRewind()
+}
+
+// isNeeded reports whether forgetting the seek could cost its offset, or records of its replay.
+func (seek *Seek) isNeeded() bool {
+	return seek.Phase == Withheld || seek.Phase == Written || seek.guardsRewind()
+}
+
+// isReader reports whether a member is the last one that has consumed the partition. While the seek is Written, none is.
 func (seek *Seek) isReader(member string) bool {
-	return seek.Phase != Written && seek.Reader == crc([]byte(member))
+	return seek.Phase != Written && seek.Reader == readerID(member)
 }
 
 // isAbandoned reports whether the seek was requested too long ago to be carried out now.
@@ -204,20 +256,26 @@ func (seek *Seek) isAbandoned(now time.Time) bool {
 
 // isObsolete reports whether the seek can be forgotten. A Written one waits for a consumer indefinitely.
 func (seek *Seek) isObsolete(now time.Time) bool {
-	switch seek.Phase {
-	case Withheld:
+	switch {
+	case seek.Phase == Withheld:
 		return seek.isAbandoned(now)
-	case Written:
+	case seek.Phase == Written:
 		return false
+	case seek.guardsRewind():
+		return seek.age(now) >= guardRewindFor
 	default:
-		return !seek.hasDeferred() && seek.age(now) >= reportSeekFor
+		return seek.age(now) >= reportSeekFor
 	}
+}
+
+// topicID returns the id that the topic had when the seek was requested, or zero.
+func (seek *Seek) topicID() (id [16]byte) {
+	copy(id[:], seek.TopicID)
+	return id
 }
 
 // incarnation identifies the topic as it was when the seek was requested, so that the offset does not apply to a
 // recreated topic.
 func (seek *Seek) incarnation(s *State) incarnation {
-	var id [16]byte
-	copy(id[:], seek.TopicID)
-	return s.incarnation(seek.Topic, id)
+	return s.incarnation(seek.Topic, seek.topicID())
 }

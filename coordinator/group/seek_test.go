@@ -128,7 +128,7 @@ func (f *seekingFleet) run() {
 	f.command(ResumeAction, AllPartitions)
 	f.consume(20)
 	f.checkProgress()
-	f.advance(reportSeekFor+idleControlTick, f.deliver)
+	f.advance(guardRewindFor+idleControlTick, f.deliver)
 	if record := f.state.Lookup(ControlRecord, "g"); record != nil {
 		f.t.Fatalf("the control record remains: %s", record)
 	}
@@ -203,7 +203,7 @@ func (f *seekingFleet) read(c *consumer, r *positions) {
 	}
 	for _, p := range indexes(c.reads) {
 		stale, hasStale := r.stale[p]
-		hasStale = hasStale && f.now.Sub(r.lostAt[p]) < guardFor
+		hasStale = hasStale && f.now.Sub(r.lostAt[p]) < settleAfter
 		delete(r.stale, p)
 		if hasStale && f.IntN(2) == 0 {
 			commit(p, stale)
@@ -215,6 +215,7 @@ func (f *seekingFleet) read(c *consumer, r *positions) {
 		if hasStale && f.IntN(2) == 0 {
 			commit(p, stale)
 		}
+		f.takeReplies(f.record(f.state.NoteReads(f.now, "", f.readsOf(c.conn+"-offsets", "orders", p, UnseenStart, r.current[p]))))
 		r.current[p]++
 		commit(p, r.current[p])
 	}
@@ -273,6 +274,8 @@ func (s *scriptRunner) run(action string, args []datadriven.CmdArg) (_ Effects, 
 		case "start":
 			_, _ = fmt.Sscan(separators.Replace(a.Vals[0]), &t.Topic, &t.Partition, &t.Offset)
 			cmd.Starts = append(cmd.Starts, t)
+		case "forward":
+			cmd.Targets[0].OnlyForward = true
 		case "stalled":
 			cmd.Stalled = a.Vals
 		case "deadline":
@@ -293,6 +296,44 @@ func (s *scriptRunner) run(action string, args []datadriven.CmdArg) (_ Effects, 
 	return effects, err
 }
 
+// report runs "reads CLIENT TOPIC/PARTITION:POSITION [start=START] [via=SIDECAR]": a sidecar reports Fetch requests.
+func (s *scriptRunner) report(out *strings.Builder, d *datadriven.TestData) {
+	var start, via string
+	d.MaybeScanArgs(s.t, "start", &start)
+	d.MaybeScanArgs(s.t, "via", &via)
+	at := parseTarget(d.CmdArgs[1].Key)
+	reads := s.readsOf(d.CmdArgs[0].Key, at.Topic, at.Partition, Start(start), at.Offset)
+	s.write(out, s.record(s.state.NoteReads(s.now, via, reads)))
+	s.showControl(out, "g")
+}
+
+// readsOf returns a client's Read for each watch of a partition.
+func (w *world) readsOf(client, topic string, partition int32, start Start, position int64) (reads []Read) {
+	for _, watch := range w.state.Watches() {
+		if watch.Topic == topic && watch.Partition == partition {
+			reads = append(reads, Read{Watch: watch.ID, Client: client, Host: "/127.0.0.1", Start: start, Position: position})
+		}
+	}
+	return reads
+}
+
+// setLogEnd runs "log-end TOPIC/PARTITION:OFFSET".
+func (s *scriptRunner) setLogEnd(d *datadriven.TestData) {
+	at := parseTarget(d.CmdArgs[0].Key)
+	for _, watch := range s.state.WatchesWithoutLogEnd() {
+		if watch.Topic == at.Topic && watch.Partition == at.Partition {
+			s.state.SetLogEnds(map[uint64]int64{watch.ID: at.Offset})
+		}
+	}
+}
+
+// parseTarget parses TOPIC/PARTITION:OFFSET, of which the later parts are optional.
+func parseTarget(text string) Target {
+	t := Target{Partition: AllPartitions}
+	_, _ = fmt.Sscan(strings.NewReplacer("/", " ", ":", " ").Replace(text), &t.Topic, &t.Partition, &t.Offset)
+	return t
+}
+
 // showControl prints a group's pauses and seeks, with the stored offsets of the latter.
 func (s *scriptRunner) showControl(out *strings.Builder, id string) {
 	c := s.state.controls[id].describe()
@@ -311,6 +352,12 @@ func (s *scriptRunner) showControl(out *strings.Builder, id string) {
 	for _, seek := range c.Seeks {
 		o, _ := s.state.Offset(id, seek.partition(), s.topics)
 		fmt.Fprintf(out, "%s/%d from %d to %d: %s, stored %d", seek.Topic, seek.Partition, seek.From, seek.Offset, seek.Phase, o.Offset)
+		if seek.Start != UnseenStart {
+			fmt.Fprintf(out, ", began at %s", seek.Start)
+		}
+		if seek.Settled {
+			fmt.Fprint(out, ", settled")
+		}
 		if seek.Deferred != 0 {
 			fmt.Fprintf(out, ", deferred %d", seek.Deferred)
 		}
@@ -386,5 +433,13 @@ func TestLargeSeekWritesLittleAndStaysUndoable(t *testing.T) {
 	run(&Command{ID: "pause", Action: PauseAction, Targets: []Target{{Partition: AllPartitions}}})
 	if events := DecodeEvents(w.state.Lookup(EventsRecord, "g")); len(events) != 2 || len(events[0].Moves) != partitions {
 		t.Errorf("the history has %d events, want the whole seek and the pause", len(events))
+	}
+}
+
+func TestDeferredCommitIsReadFromOlderRecordsButHiddenFromOlderSidecars(t *testing.T) {
+	older := encodeJSON(Control{Seeks: []Seek{{Phase: Committed, Deferred: 9}}})
+	newer := encodeControl(decodeControl(older))
+	if strings.Contains(string(newer), "deferred") || decodeControl(newer).Seeks[0].Deferred != 9 {
+		t.Errorf("%s has become %s", older, newer)
 	}
 }

@@ -69,6 +69,7 @@ type State struct {
 	closedSessions closedSessions
 	unverified     map[string]*unverifiedCommits // by topic
 	controls       map[string]*control           // by group
+	controlChanges uint64
 
 	// State of the current Step or Tick.
 	now             time.Time

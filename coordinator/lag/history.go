@@ -267,5 +267,5 @@ func (h *History) listOffsets(ctx context.Context, upstream api.Requester,
 		p := &h.Partitions[i]
 		timestamps[TopicPartition{p.Topic, p.Partition}] = when(p)
 	}
-	return ListOffsets(ctx, upstream, timestamps, readUncommitted)
+	return ListOffsets(ctx, upstream, timestamps, ReadUncommitted)
 }

@@ -21,7 +21,7 @@ const (
 
 // Isolation levels of ListOffsets.
 const (
-	readUncommitted = 0
+	ReadUncommitted = 0
 	ReadCommitted   = 1
 )
 

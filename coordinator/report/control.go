@@ -232,7 +232,7 @@ func (r *Report) checkSeeks(p *problems) {
 	}
 	if seeks := r.seeksIn(group.Ignored); len(seeks) > 0 {
 		who := r.ownerName(seeks[0])
-		add := p.add(fmt.Sprintf("A seek of %s was ignored: %s continued from its old position.", seekNames(seeks), who))
+		add := p.add(fmt.Sprintf("A seek of %s was ignored: %s does not read from the new offset.", seekNames(seeks), who))
 		add("check whether %s keeps its own offsets or seeks when it is assigned a partition; "+
 			"if not, stop the group's consumers and repeat the seek", who)
 	}
@@ -251,7 +251,7 @@ func (r *Report) seekSummary() string {
 	c := r.control()
 	if slices.ContainsFunc(c.Seeks, func(seek group.Seek) bool { return seek.Deferred != 0 }) {
 		sentences = append(sentences, "A commit at or past the offset that a seek replaced may be stale, "+
-			"so it is stored about a minute after the seek. Until then the lag is overstated.")
+			"so it is stored a minute after the consumer has fetched that far. Until then the lag is overstated.")
 	}
 	if len(c.Seeks) > 0 && len(c.Removed) > 0 {
 		sentences = append(sentences, "The last seek removed "+memberNames(c.Removed)+

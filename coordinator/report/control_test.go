@@ -82,7 +82,7 @@ func TestPausesAndSeeksAreExplained(t *testing.T) {
 		}, []string{"stalled"}},
 		"written":  {seek(group.Written, 0), "moving", []string{"waits for a at 10.0.0.1 to fetch"}, nil},
 		"deferred": {seek(group.Committed, 50), "moving", []string{"is healthy", "lag is overstated"}, nil},
-		"ignored": {seek(group.Ignored, 0), "moving", []string{"was ignored: a at 10.0.0.1 continued"},
+		"ignored": {seek(group.Ignored, 0), "moving", []string{"was ignored: a at 10.0.0.1 does not read"},
 			[]string{"is healthy"}},
 	})
 }

@@ -3,6 +3,7 @@
 package frameworks
 
 import (
+	"fmt"
 	"os/exec"
 	"testing"
 	"time"
@@ -47,6 +48,40 @@ func TestFaustFollowsSeekInPause(t *testing.T) {
 	a.Run(t, "resume")
 	a.CheckReplayed(t, 1, resumed, first-5)
 	a.Finish(t, a.instances...)
+}
+
+// Pekko commits its old position up to 10 s after it has got its partitions back, and replays them one at a time. So in
+// most of them no lower commit follows for minutes.
+func TestPekkoReplaysAllOfALongRewindThroughARebalance(t *testing.T) {
+	t.Parallel()
+	rig.UseDefaults(t)
+	const records = 2200 // 110 s for each partition
+	a := startApplication(t, "pekko", 2)
+	a.Feeding.Lock()
+	t.Cleanup(a.Feeding.Unlock)
+
+	// The old positions are near the end of the backlog, and are still advancing when the seek comes.
+	first := a.WaitCommitted(t)
+	a.Run(t, "pause")
+	for p := range first {
+		a.Append(t, p, records, "backlog")
+	}
+	a.Run(t, "seek", "--all-topics", "--to", fmt.Sprint("+", records-200), "--live")
+	a.Run(t, "resume")
+	for p := range first {
+		a.WaitRead(t, p, time.Time{}, first[p]+records-200, first[p]+records-100)
+	}
+
+	began := time.Now()
+	a.Run(t, "seek", "--all-topics", "--to", "earliest", "--live")
+	time.Sleep(70 * time.Second) // longer than 0.8.0 kept a stale commit from being stored
+	a.Join(t, rig.Frameworks(t)["pekko"])
+	for p := range first {
+		for offset := int64(0); offset < a.End(p); offset += 100 {
+			a.WaitRead(t, p, began, offset, min(offset+100, a.End(p)))
+		}
+	}
+	a.WaitCommitted(t)
 }
 
 // With --release-timeout, a seek does remove Reactor Kafka in the middle of its batch, which ends it.

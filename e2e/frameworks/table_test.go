@@ -17,11 +17,10 @@ const manualPage = "docs/reference/frameworks.md"
 
 // The words in the cells of the manual's table.
 const (
-	works       = "Yes"
-	warns       = "Warns"
-	refused     = "Refused"
-	unconfirmed = "Unconfirmed"
-	fails       = "Fails"
+	works   = "Yes"
+	warns   = "Warns"
+	refused = "Refused"
+	fails   = "Fails"
 )
 
 // row is a row of the manual's table, and the application that stands for it.
@@ -35,6 +34,7 @@ var rows = map[string]row{
 	"java":          {heading: "Java, with `commitSync` and slow batches", framework: "java"},
 	"spring":        {heading: "Spring for Apache Kafka 4.2", framework: "spring"},
 	"reactor":       {heading: "Reactor Kafka 1.3", framework: "reactor"},
+	"pekko":         {heading: "Pekko Connectors Kafka 1.1", framework: "pekko"},
 	"streams":       {heading: "Kafka Streams 4.4", framework: "streams"},
 	"connect":       {heading: "A Kafka Connect sink", framework: "connect"},
 	"own-offsets":   {heading: "A Kafka Connect sink with its own offsets", framework: "connect", hasOwnOffsets: true},
@@ -140,17 +140,17 @@ func (a *application) rewind(t *testing.T) string {
 	target := first - 10
 	began := time.Now()
 	out, code := a.command(t, "seek", a.SeekFlags(3, target)...)
+	if code != 0 && strings.Contains(out, "not followed") {
+		rig.CheckContains(t, out, "offsets elsewhere")
+		a.waitCaughtUp(t, 3)
+		a.CheckUnread(t, 3, began, target, target+1)
+		return fails
+	}
 	if code != 0 {
 		return a.refusal(t, out)
 	}
 
 	a.waitCaughtUp(t, 3)
-	if !a.hasRead(3, target, began) {
-		if !strings.Contains(out, "unconfirmed") || strings.Contains(out, "followed") {
-			t.Errorf("nothing was replayed, so the rewind must be called unconfirmed:\n%s", out)
-		}
-		return unconfirmed
-	}
 	a.CheckReplayed(t, 3, began, target)
 	return a.success(out)
 }

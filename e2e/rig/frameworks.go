@@ -17,7 +17,8 @@ func Frameworks(t *testing.T) map[string]Worker {
 		{Name: "java", Command: javaProgram("java", "Serve")},
 		{Name: "streams", Mode: "streams", Command: javaProgram("java", "Serve")},
 		{Name: "spring", Command: javaProgram("spring", "SpringApp")},
-		{Name: "reactor", Command: reactorApp},
+		{Name: "reactor", Command: withOwnClient("reactor", "ReactorApp")},
+		{Name: "pekko", Command: withOwnClient("pekko", "PekkoApp")},
 		{Name: "connect", Command: javaProgram("connect", "ConnectApp")},
 		{Name: "faust", Command: pythonProgram("faust", "faust_app.py")},
 		{Name: "faust-table", Mode: "table", Command: pythonProgram("faust", "faust_app.py")},
@@ -33,12 +34,14 @@ func Frameworks(t *testing.T) map[string]Worker {
 	return all
 }
 
-// reactorApp runs Reactor Kafka, which needs its own version of the Kafka client.
-func reactorApp(t *testing.T, subcommand string, args ...string) *exec.Cmd {
-	p := Paths(t)
-	dir := filepath.Join(p.Cache, "reactor")
-	java := p.Java(lab.Newest, "96m", "-cp", dir+":"+dir+"/*", "ReactorApp", subcommand)
-	return exec.Command("java", append(java, args...)...)
+// withOwnClient runs a Java application that needs its own version of the Kafka client.
+func withOwnClient(name, class string) func(*testing.T, string, ...string) *exec.Cmd {
+	return func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+		p := Paths(t)
+		dir := filepath.Join(p.Cache, name)
+		java := p.Java(lab.Newest, "96m", "-cp", dir+":"+dir+"/*", class, subcommand)
+		return exec.Command("java", append(java, args...)...)
+	}
 }
 
 func nestApp(t *testing.T, subcommand string, args ...string) *exec.Cmd {

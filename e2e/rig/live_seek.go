@@ -17,6 +17,20 @@ import (
 // WaitPhase waits until a seek of partition p that was requested at or after the given time is in one of the phases.
 func (g *LiveGroup) WaitPhase(t *testing.T, p int, after time.Time, phases ...group.SeekPhase) {
 	t.Helper()
+	g.waitSeek(t, p, func(s group.Seek) bool { return s.Since >= after.UnixMilli() && slices.Contains(phases, s.Phase) })
+}
+
+// WaitStart waits until the sidecars have seen where the consumers began to read after a seek of all partitions.
+func (g *LiveGroup) WaitStart(t *testing.T, start group.Start) {
+	t.Helper()
+	for p := range Partitions {
+		g.waitSeek(t, p, func(s group.Seek) bool { return s.Start == start })
+	}
+}
+
+// waitSeek waits until partition p has a seek that matches.
+func (g *LiveGroup) waitSeek(t *testing.T, p int, matches func(group.Seek) bool) {
+	t.Helper()
 	cl := NewClient(t, g.Addr)
 	wait.NoError(t, func() error {
 		resp, err := command.ControlRequest(g.Name, nil, false).RequestWith(t.Context(), cl)
@@ -25,9 +39,7 @@ func (g *LiveGroup) WaitPhase(t *testing.T, p int, after time.Time, phases ...gr
 		}
 		var state struct{ Control group.Control }
 		Check(t, json.Unmarshal([]byte(*resp.Resources[0].ErrorMessage), &state))
-		if !slices.ContainsFunc(state.Control.Seeks, func(s group.Seek) bool {
-			return int(s.Partition) == p && s.Since >= after.UnixMilli() && slices.Contains(phases, s.Phase)
-		}) {
+		if !slices.ContainsFunc(state.Control.Seeks, func(s group.Seek) bool { return int(s.Partition) == p && matches(s) }) {
 			return fmt.Errorf("the seeks are %+v", state.Control.Seeks)
 		}
 		return nil

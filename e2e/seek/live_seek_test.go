@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -169,7 +170,7 @@ func TestLiveSeekInIdleTopic(t *testing.T) {
 	s := rig.StartSidecar(t, k, rig.FastMirrorFlags...)
 	cases := []string{"sarama-eager-auto"}
 	if rig.Long {
-		cases = append(cases, "franz-go-cooperative-auto", "franz-go-kip848-batch", "java-kip848-batch",
+		cases = append(cases, "java-eager-auto", "kafka-python-eager-batch", "franz-go-cooperative-auto", "franz-go-kip848-batch", "java-kip848-batch",
 			"librdkafka-eager-auto", "kafkajs-eager-auto", "kafka-go-eager-auto", "aiokafka-eager-batch")
 	}
 	rig.RunEach(t, byName(cases), 8, func(t *testing.T, name, _ string) {
@@ -178,13 +179,68 @@ func TestLiveSeekInIdleTopic(t *testing.T) {
 		g.Feeding.Lock()
 		t.Cleanup(g.Feeding.Unlock)
 		ends, began := g.WaitCommitted(t), time.Now()
-		g.Run(t, "seek", g.SeekFlags(1, -5)...)
+		rig.CheckContains(t, g.Run(t, "seek", g.SeekFlags(1, -5)...), "1 of 1 partition followed")
 		g.CheckReplayed(t, 1, began, ends[1]-5)
 		done := time.Now()
 		g.Run(t, "seek", g.SeekFlags(2, "latest")...)
 		g.Monitors[0].WaitWithin(t, 1, done, ends[1], ends[1])
 		g.Monitors[1].WaitWithin(t, 1, time.Now(), ends[1], ends[1])
 	})
+}
+
+// In a fetch session, Java names a partition only when its offset changes. It has last asked for the seek's target here,
+// and has no other partition whose requests could drop this one from the session.
+func TestLiveSeekIsSeenInAFetchSession(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedLiveKafka(t)
+	s := rig.StartSidecar(t, k)
+	g := rig.NewLiveGroup(t, k, s.Addr(), "live-session")
+	g.Start(t, rig.AllWorkers()["java-eager-auto"])
+	g.Feeding.Lock()
+	t.Cleanup(g.Feeding.Unlock)
+	ends := g.WaitCommitted(t)
+
+	g.Run(t, "pause")
+	for p := range ends {
+		g.Append(t, p, 5, "record")
+	}
+	g.Run(t, "seek", "--all-topics", "--to", "+0", "--live")
+	began := time.Now()
+	g.Run(t, "resume")
+	for p, end := range ends {
+		g.CheckReplayed(t, p, began, end)
+	}
+	g.WaitStart(t, group.AtTarget)
+}
+
+// A sidecar of 0.8.0 reports no Fetch requests. Its member's long rewind is confirmed by a commit, and a short one is
+// not called followed. The commit that could be stale is never stored.
+func TestLiveSeekBesideMembersOfTheLastRelease(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedLiveKafka(t)
+	c := rig.OlderCluster(t, k, rig.VersionLatest)
+	older := rig.RunningExcept(c, rig.ActiveSidecar(t, c))[0]
+	for _, s := range rig.RunningExcept(c, older) {
+		rig.Upgrade(t, c, s)
+	}
+	for rig.ActiveSidecar(t, c) == older {
+		rig.RestartWith(t, c, older, older.Command)
+	}
+
+	g := rig.NewLiveGroup(t, k, older.Addr(), "live-mixed")
+	members := g.Start(t, rig.AllWorkers()["franz-go-cooperative-batch"])
+	g.Append(t, 1, 200, "record")
+	g.WaitCommitted(t)
+	g.SeekBack(t, 1, nil)
+	g.WaitCommitted(t)
+
+	g.Feeding.Lock()
+	ends, began := g.WaitCommitted(t), time.Now()
+	g.Refused(t, "may need an upgrade", "seek", append(g.SeekFlags(2, -1), "--wait=80s")...)
+	g.Monitors[0].WaitWithin(t, 2, began, ends[2]-1, ends[2]-1)
+	g.Feeding.Unlock()
+	g.WaitCommitted(t)
+	g.Finish(t, members...)
 }
 
 // A hung application's client may rejoin, fetch the new offset and commit in the background. None of that is following.

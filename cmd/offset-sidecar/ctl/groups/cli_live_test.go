@@ -128,17 +128,17 @@ func TestLiveSeekMovesRunningConsumer(t *testing.T) {
 			`g +t +1 +10 +7 +worker-7 .* replay 3\n`, "12 records to replay and 0 to skip",
 			"1 of 1 member", "add --execute")
 		out := g.expect("seek g --topic t:1 --to 4 --live --execute", exit.OK,
-			"(?s)t-1 revoked and written.*t-1 fetched.*t-1 committed", "unconfirmed in 1 partition", "up to a minute")
+			"(?s)t-1 revoked and written.*t-1 fetched.*t-1 committed", "1 of 1 partition followed", "a minute after")
 		g.awaitReads([4]int{10, 16, 10, 10})
 
 		_, undo, _ := strings.Cut(out, "To undo: offset-sidecar groups ")
-		out = g.expect(undo, exit.OK, "0 records to replay and 0 to skip",
-			`g +t +1 +10 +10 +worker-7 .* fetched; nothing to read yet\n`, "set in 1 partition", "restart")
+		out = g.expect(undo, exit.OK, "replaces a recent seek",
+			`g +t +1 +4 +10 +worker-7 .* fetched; nothing to read yet\n`, "set in 1 partition", "restart")
 		cmdtest.AssertLacks(t, out, "followed")
 
 		// Group idle is unknown to the sidecars, so its offset is simply committed.
 		file := cmdtest.File(t, "offsets.csv", "g,t,0,8\ng,t,2,10\nidle,t,0,3\n")
-		g.expect("import "+file+" --live --execute", exit.OK, "1 offset changed and verified", "unconfirmed in 1 partition")
+		g.expect("import "+file+" --live --execute", exit.OK, "1 offset changed and verified", "2 of 2 partitions followed")
 		g.awaitReads([4]int{12, 16, 10, 10})
 
 		cmdtest.FillTopic(t, g.upstream, "u")
@@ -304,7 +304,7 @@ func TestResetOfStoppedGroupDiscardsDeferredCommit(t *testing.T) {
 			g.expect("seek blue --topic t --to 4 --execute", exit.OK)
 			file := cmdtest.File(t, "o.json", `[{"group":"g","topic":"t","partition":1,"offset":4,"metadata":"m"}]`)
 			args := strings.Replace(args, "FILE", file, 1)
-			g.expect("import "+file+" --live --execute", exit.OK, "up to a minute")
+			g.expect("import "+file+" --live --execute", exit.OK, "a minute after")
 			g.consumer.LeaveGroup()
 			g.expect(args, exit.OK)
 			g.expect("describe g --output json", exit.OK, `"deferred": ?10`)

@@ -292,28 +292,3 @@ func TestMemberThatReturnsIsNotMissed(t *testing.T) {
 		cmdtest.AssertLacks(t, g.expectExit(pause, "pause", exit.OK, "to rejoin", "Paused t-0"), "left the group")
 	})
 }
-
-func TestRewindWithoutEvidenceIsUnconfirmed(t *testing.T) {
-	t.Parallel()
-	memnet.Test(t, func(t *testing.T) {
-		g := startSidecarForApps(t)
-		var hasOwnOffsets atomic.Bool
-		g.startApp("worker-7", 0, kgo.AdjustFetchOffsetsFn(
-			func(_ context.Context, fetched map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-				if _, hasPartition := fetched["t"][0]; hasPartition && hasOwnOffsets.Load() {
-					fetched["t"][0] = kgo.NewOffset().At(10)
-				}
-				return fetched, nil
-			}))
-		g.awaitCommitted(4)
-		out := g.expect("seek g --topic t:0 --to 3 --live --execute", exit.OK, "1 of 1 partition followed")
-		cmdtest.AssertLacks(t, out, "unconfirmed")
-
-		g.awaitCommitted(4)
-		hasOwnOffsets.Store(true)
-		seek := g.startSeek("--topic t:0 --to 3")
-		g.produce("next")
-		out = g.expectExit(seek, "own offsets", exit.OK, "committed; replay unconfirmed", "unconfirmed in 1 partition")
-		cmdtest.AssertLacks(t, out, "followed")
-	})
-}

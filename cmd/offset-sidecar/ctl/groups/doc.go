@@ -26,7 +26,7 @@
 //
 // The sidecars themselves change a group whose members run. The subcommand sends them a command (control.go) for a
 // pause (pause.go) or a live seek (live.go), which replaces steps 2 and 3. It then only watches whether the members
-// follow (follow.go, partitionseek.go), so interrupting it cancels nothing.
+// follow (follow.go, partitionseek.go, seekverdict.go), so interrupting it cancels nothing.
 //
 // Both commands fit themselves to the group's framework (frameworks.go), remove only stalled members unless told
 // otherwise (removal.go), and report members that do not survive the change (memberwatch.go).

@@ -40,15 +40,11 @@ type liveSeek struct {
 	lastPollFailed bool
 	// subscribedAt is when each topic was last seen to have a subscriber.
 	subscribedAt map[string]time.Time
-	// replayingSince is when each member, by id, was first seen to replay records after this seek.
-	replayingSince map[string]time.Time
-	// replayed has the partitions in which a commit has confirmed a rewind.
-	replayed     map[group.Partition]bool
+	// working has the ids of the members that have committed in a partition of this seek.
+	working      map[string]bool
 	logCheckedAt time.Time
 	// hintAt is from when the members that keep the seek waiting are worth a hint.
 	hintAt time.Time
-	// deadline is the end of --wait.
-	deadline time.Time
 
 	// undoTo is the time that 'groups undo' must restore to revert the seek.
 	undoTo time.Time
@@ -57,8 +53,7 @@ type liveSeek struct {
 // newLiveSeek returns a seek that has not been sent yet, given the group's state and offsets.
 func newLiveSeek(output progress, cmd group.Command, state *group.Description, committed kadm.OffsetResponses) *liveSeek {
 	s := &liveSeek{progress: output, cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
-	s.replayingSince = map[string]time.Time{}
-	s.replayed = map[group.Partition]bool{}
+	s.working = map[string]bool{}
 	s.stalled = addStalled(&s.cmd, state)
 	s.members = newMemberWatch(state, &s.cmd)
 
@@ -66,17 +61,15 @@ func newLiveSeek(output progress, cmd group.Command, state *group.Description, c
 	for _, target := range cmd.Targets {
 		partition := partitionOf(target)
 
-		// After a recent backward seek, the consumer's last commit may be deferred, and so not be stored yet.
-		from := int64(noOffset)
-		if stored, exists := committed.Lookup(target.Topic, target.Partition); exists {
-			from = max(stored.At, earlierSeeks[partition].Deferred)
+		from := offsetIn(committed, target.Topic, target.Partition)
+		if target.OnlyForward {
+			target.Offset = max(target.Offset, from)
 		}
 		seek := newPartitionSeek(target, from, ownerOf(state, partition))
 		s.partitions = append(s.partitions, seek)
 
-		// A deferred commit may be stale, and a rewind that is not written yet is replaced by this seek.
+		// A rewind that is not written yet is replaced by this seek.
 		widest := seek.asChange(s.group)
-		widest.oldOffset = offsetIn(committed, target.Topic, target.Partition)
 		if earlier := earlierSeeks[partition]; earlier.Phase == group.Withheld {
 			widest.oldOffset = min(widest.oldOffset, earlier.Offset)
 		}
@@ -118,12 +111,6 @@ func (s *liveSeek) isOpen() bool { return len(s.pending()) > 0 || !s.members.isS
 
 func (s *liveSeek) isPaused(p *partitionSeek) bool { return s.state.Control.Pauses.Has(p.id()) }
 
-// isUnconfirmed reports whether a rewind was followed only by commits at or past the old offset. A consumer that has
-// caught up sends those, but so does one that keeps its own offsets.
-func (s *liveSeek) isUnconfirmed(p *partitionSeek) bool {
-	return p.Phase == group.Committed && p.Offset < p.From && !s.replayed[p.id()]
-}
-
 // changes returns the seek as one change for each partition, whatever its outcome.
 func (s *liveSeek) changes() (all []change) {
 	for _, p := range s.partitions {
@@ -134,7 +121,6 @@ func (s *liveSeek) changes() (all []change) {
 
 // start sends the command, and takes in the first report.
 func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.Time) error {
-	s.deadline = deadline
 	s.hintAt = time.Now().Add(removalHintAfter)
 	beforeSending := undoPoint()
 	state, err := s.send(ctx, kafka, deadline)
@@ -190,7 +176,6 @@ func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
 	hasAdvanced := s.observe(state)
 	if hasAdvanced || time.Since(s.logCheckedAt) >= logCheckInterval {
 		s.checkLogs(ctx, kafka)
-		s.acceptQueued(ctx, kafka)
 		s.logCheckedAt = time.Now()
 	}
 }
@@ -200,7 +185,7 @@ func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
 func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 	s.state = state
 	s.members.observe(state)
-	s.noteReplays()
+	s.noteWorking()
 	if removed := state.Control.Removed; len(removed) > 0 {
 		s.announce("removed", fmt.Sprintf("removed %s, which did not respond in time; "+
 			"restart any that is blocked", memberNames(removed)))
@@ -244,44 +229,6 @@ func (s *liveSeek) announceWait() {
 	}
 	if len(s.pending()) == 0 {
 		s.announceMissing(s.members)
-	}
-}
-
-// judge ends the seek in a partition if the group's state decides it. grace is how long to wait for a subscriber.
-func (s *liveSeek) judge(p *partitionSeek, grace time.Duration) {
-	isSubscribed := hasSubscriber(s.state, p.Topic)
-	if isSubscribed {
-		s.subscribedAt[p.Topic] = time.Now()
-	}
-
-	switch p.Phase {
-	case group.Committed:
-		p.succeed("committed")
-	case group.Ignored:
-		p.fail(p.ownerName() + " has continued from its old position; it may keep its offsets elsewhere, " +
-			"or seek by itself. Stop it, and repeat the command")
-	case group.Replaced:
-		p.fail("a client that is not a member has committed another offset; " +
-			"stop the tool or the consumer that uses assign(), and repeat the command")
-	case group.Written:
-		// The offset is stored. If no consumer is going to fetch it, there is nothing more to wait for.
-		if s.isPaused(p) {
-			p.succeed("written; the partition is paused")
-		} else if !isSubscribed {
-			s.judgeUnsubscribed(p, grace)
-		}
-	}
-}
-
-// judgeUnsubscribed ends a written seek once its topic has had no subscriber for the grace period.
-func (s *liveSeek) judgeUnsubscribed(p *partitionSeek, grace time.Duration) {
-	switch {
-	case time.Since(s.subscribedAt[p.Topic]) < grace:
-		s.announce("rejoin", fmt.Sprintf("waiting up to %v for the consumers to rejoin", grace))
-	case len(s.state.Members) == 0:
-		p.succeed("written; the group has no members")
-	default:
-		p.succeed("written; no member subscribes to the topic")
 	}
 }
 
@@ -357,24 +304,6 @@ func (s *liveSeek) stopWaiting(ctx context.Context) {
 			p.fail(fmt.Sprintf("after --wait %v, %s", controlWait(s.invocation), s.whyPending(p)))
 		}
 	}
-}
-
-// whyPending explains a partition that has not followed by the end of --wait.
-func (s *liveSeek) whyPending(p *partitionSeek) string {
-	waiting := blockers(s.state)
-	switch {
-	case s.lastPollFailed:
-		return "the sidecars stopped responding; they continue the seek when they are back"
-	case p.Phase == group.Fetched:
-		return p.ownerName() + " has fetched the offset but not committed from there; " +
-			"restart it if it is blocked. It may also commit rarely, or keep its offsets elsewhere"
-	case len(waiting) > 0:
-		return "the group still waits for " + memberNames(waiting) + "; restart any that is blocked. The seek continues"
-	case p.Phase == group.Written && ownerOf(s.state, p.id()) != nil:
-		return "the offset is written, but " + p.ownerName() + " has not fetched it; restart it"
-	}
-	return "the group is still rebalancing; see 'offset-sidecar groups explain " + phrase.GroupArgs(s.group) +
-		"'. The seek continues"
 }
 
 // collectOutcomes adds the partitions that have failed to skips, and reports whether any has succeeded.

@@ -7,13 +7,16 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 )
@@ -161,7 +164,36 @@ func planLiveSeek(
 	if err != nil {
 		return nil, err
 	}
+	if err := kafka.markForward(ctx, c.String("to"), cmd.Targets, committed); err != nil {
+		return nil, err
+	}
 	return newLiveSeek(output, cmd, state, committed), nil
+}
+
+// markForward keeps a seek to the log's end, or by a positive distance, from moving back a consumer that gets further
+// before the offset is written. An offset beyond the end of its log must still move back.
+func (k *kafkaClient) markForward(
+	ctx context.Context, to string, targets []group.Target, committed kadm.OffsetResponses,
+) error {
+	if to != "latest" && !strings.HasPrefix(to, "+") {
+		return nil
+	}
+
+	var selected selection
+	for _, t := range targets {
+		selected.add(t.Topic, t.Partition)
+	}
+
+	// The ends are read after the commits, so a healthy consumer's commit cannot be beyond them.
+	endOf, err := k.ListOffsets(ctx, remote.LogEnd, selected.topics()...)
+	if err != nil {
+		return err
+	}
+	for i, t := range targets {
+		end, err := endOf(t.Topic, t.Partition)
+		targets[i].OnlyForward = err == nil && offsetIn(committed, t.Topic, t.Partition) <= end
+	}
+	return nil
 }
 
 // runLiveSeeks executes the seeks, follows them to their end and reports the result. succeeded means that the command

@@ -78,17 +78,15 @@ func (s *liveSeek) printResult() {
 	s.printMissing(s.members)
 	s.printTable("RESULT", s.resultText)
 
-	// Only a commit shows that a consumer has followed. The client of a hung application can still rejoin and fetch.
-	var failed, unconfirmed, followed, queued, paused, unread int
+	var failed, followed, queued, paused, unread int
 	for _, p := range s.partitions {
 		switch {
 		case p.outcome == seekFailed:
 			failed++
-		case s.isUnconfirmed(p):
-			unconfirmed++
 		case p.Phase == group.Committed:
 			followed++
 		case p.isQueued:
+			followed++
 			queued++
 		case s.isPaused(p):
 			paused++
@@ -100,13 +98,8 @@ func (s *liveSeek) printResult() {
 	if followed > 0 || failed > 0 {
 		phrase.Fprintf(out, "%d of %s followed.\n", followed, phrase.Quantity(len(s.partitions), "partition"))
 	}
-	if unconfirmed > 0 {
-		phrase.Fprintf(out, "The rewind is unconfirmed in %s, where the first commit was already at or past the old "+
-			"offset. The consumer has either caught up, or keeps its own offsets and has replayed nothing.\n",
-			phrase.Quantity(unconfirmed, "partition"))
-	}
 	if queued > 0 {
-		phrase.Fprintf(out, "The replay is queued in %s, because a consumer may finish one before it starts the next.\n",
+		phrase.Fprintf(out, "The records wait in %s, because a consumer may finish one before it starts the next.\n",
 			phrase.Quantity(queued, "partition"))
 	}
 	if paused > 0 && !s.precedesBackfillByKey {
@@ -117,18 +110,15 @@ func (s *liveSeek) printResult() {
 			"A seek does not unblock a consumer that hangs: restart it.\n", phrase.Quantity(unread, "partition"))
 	}
 	if slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.Deferred != 0 }) {
-		phrase.Fprintf(out, "After a backward seek, the stored offsets can lag for up to a minute.\n")
+		phrase.Fprintf(out, "After a rewind, the stored offsets can lag until a minute after the replay.\n")
 	}
 	s.printUndo()
 }
 
 // resultText returns the RESULT column of the final table.
 func (s *liveSeek) resultText(p *partitionSeek) string {
-	switch {
-	case p.outcome != seekSucceeded:
+	if p.outcome != seekSucceeded {
 		return "not followed; last step: " + cmp.Or(string(p.Phase), "none")
-	case s.isUnconfirmed(p):
-		return p.explanation + "; replay unconfirmed"
 	}
 	return p.explanation
 }

@@ -1,9 +1,9 @@
 package groups
 
 import (
-	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
@@ -19,9 +19,11 @@ type partitionSeek struct {
 	outcome seekOutcome
 	// explanation is how the seek has succeeded, or why it has failed and what to do.
 	explanation string
-	// isQueued is set if it has succeeded because its owner replays another partition first.
+	// isQueued is set if it has succeeded because its owner works on another partition first.
 	isQueued bool
 
+	// fetchedAt is when the seek was first seen in that phase.
+	fetchedAt time.Time
 	// checkedEnd is the log end offset at which the log was last searched for a record to read, or noOffset.
 	checkedEnd int64
 }
@@ -60,6 +62,9 @@ func newPartitionSeek(target group.Target, from int64, owner *group.MemberName) 
 func (p *partitionSeek) advance(reported group.Seek, owner *group.MemberName) (taken []seekStep) {
 	previous := stepIndex(p.Phase)
 	current := stepIndex(reported.Phase)
+	if reported.Phase == group.Fetched && p.Phase != group.Fetched {
+		p.fetchedAt = time.Now()
+	}
 	p.Seek = reported
 
 	// A withheld partition has no owner, but the messages should still name its consumer.
@@ -81,23 +86,6 @@ func (p *partitionSeek) succeed(how string) {
 func (p *partitionSeek) fail(why string) {
 	p.outcome = seekFailed
 	p.explanation = why
-}
-
-// judgeByLogEnd ends a seek whose offset has been fetched, if the log has nothing to read there. The consumer then has
-// nothing to commit, so the seek would never reach its last phase.
-func (p *partitionSeek) judgeByLogEnd(ctx context.Context, kafka *kafkaClient, end int64) {
-	// Records are fetched again only if the log has changed.
-	if end == p.checkedEnd {
-		return
-	}
-	p.checkedEnd = end
-
-	switch {
-	case p.Offset > end:
-		p.fail(deletedFailure)
-	case kafka.isTailEmpty(ctx, p.Target, end):
-		p.succeed("fetched; nothing to read yet")
-	}
 }
 
 func (p *partitionSeek) id() group.Partition { return partitionOf(p.Target) }
