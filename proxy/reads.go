@@ -12,7 +12,7 @@ import (
 
 // readTracker follows the offsets in the Fetch requests for the partitions of live seeks. It is safe for concurrent use.
 type readTracker struct {
-	// round is 0 while nothing is watched, and changes whenever a watch is added.
+	// round is 0 while nothing is watched, and changes whenever a watch starts from scratch.
 	round atomic.Uint64
 	wake  chan struct{} // capacity 1; a client has begun to read
 
@@ -56,10 +56,16 @@ func (t *readTracker) setWatches(watches []core.Watch, isUpdate bool) {
 	t.byPartition = map[fetchedPartition][]*watch{}
 	for _, wanted := range watches {
 		w := known[wanted.ID]
-		if w == nil {
-			w = &watch{Watch: wanted, sawStart: true, clients: map[clientKey]*clientRead{}}
+		switch {
+		case w == nil:
+			w = &watch{sawStart: true, clients: map[clientKey]*clientRead{}}
+			t.lastRound++
+		case w.Reader != 0 && w.Reader != wanted.Reader:
+			// The previous reader may have the same client id, and its position would never advance.
+			clear(w.clients)
 			t.lastRound++
 		}
+		w.Watch = wanted
 		w.sawStart = w.sawStart && isUpdate
 		t.byID[w.ID] = w
 

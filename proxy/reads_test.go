@@ -75,6 +75,20 @@ func TestPositionFollowsAPartitionToAnotherBroker(t *testing.T) {
 	}
 }
 
+func TestPositionOfThePreviousReaderIsForgotten(t *testing.T) {
+	tt := newTrackerTest(t, true)
+	tt.fetch(connToNode(1), 40)
+	read := testWatch
+	read.Reader = 1
+	tt.setWatches([]core.Watch{read}, true)
+	tt.expect(core.AtTarget, 40)
+
+	read.Reader = 2
+	tt.setWatches([]core.Watch{read}, true)
+	tt.fetch(connToNode(1), 70)
+	tt.expect(core.Elsewhere, 70)
+}
+
 // After a restart or a failover, the consumer may have begun unobserved.
 func TestLateWatchDoesNotClaimAStartElsewhere(t *testing.T) {
 	tt := newTrackerTest(t, false)

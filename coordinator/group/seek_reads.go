@@ -21,7 +21,8 @@ type Watch struct {
 	Topic     string   `json:"topic"`
 	TopicID   [16]byte `json:"topic_id,omitzero"`
 	Partition int32    `json:"partition"`
-	Offset    int64    `json:"offset"` // the seek's
+	Offset    int64    `json:"offset"`           // the seek's
+	Reader    uint32   `json:"reader,omitempty"` // changes when another member takes over the partition
 }
 
 // Read is what one client of a sidecar has fetched since the sidecar got a Watch.
@@ -84,7 +85,7 @@ func (s *State) eachWatched(visit func(Watch, *Seek)) {
 		c := s.controls[id]
 		for i := range c.Seeks {
 			if seek := &c.Seeks[i]; seek.isWatched() {
-				visit(Watch{c.watchID(seek), seek.Topic, seek.topicID(), seek.Partition, seek.Offset}, seek)
+				visit(Watch{c.watchID(seek), seek.Topic, seek.topicID(), seek.Partition, seek.Offset, seek.Reader}, seek)
 			}
 		}
 	}
