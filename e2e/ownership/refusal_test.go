@@ -79,6 +79,7 @@ func expectResumesAt(t *testing.T, addr, topic, group string, want int64, opts .
 // A group at 40 is denied to the sidecars. It fails as on Kafka, and resumes at 40 after the grant.
 func TestGroupWithoutItsACLIsRefused(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedKafka(t, lab.Newest)
 	name, upstream := rig.CreateTopic(t, k, "denied-group", 1), rig.NewAdmin(t, k.Addrs())
 	rig.Produce(t, k.Addrs(), name, 0, 100)
