@@ -51,11 +51,11 @@ type control struct {
 	seekOf map[Partition]*Seek // points into Seeks; see indexSeeks
 	timer  timer
 
-	writeDue     controlWrite
-	revocation   revocation
-	removalSince time.Time            // when the deadline of Removal began
-	lastReplayAt map[uint32]time.Time // by readerID: when each last advanced between the offsets of a rewind
-	fenced       map[string]bool      // the client ids of the members that removeAllMembers has removed
+	writeDue          controlWrite
+	revocation        revocation
+	removalSince      time.Time            // when the deadline of Removal began
+	backlogAdvancedAt map[uint32]time.Time // by readerID: see isBacklogProgress
+	fenced            map[string]bool      // the client ids of the members that removeAllMembers has removed
 }
 
 // install replaces the replicated state, and makes c the control of its group if it is not already.
@@ -63,8 +63,8 @@ func (c *control) install(s *State, state Control) {
 	c.Control = state
 	c.indexSeeks()
 	c.timer.handler = c
-	if c.lastReplayAt == nil {
-		c.lastReplayAt = map[uint32]time.Time{}
+	if c.backlogAdvancedAt == nil {
+		c.backlogAdvancedAt = map[uint32]time.Time{}
 	}
 
 	if s.controls == nil {
@@ -263,7 +263,7 @@ func (c *control) describe() *Control {
 	snapshot.Seeks = slices.Clone(c.Seeks)
 
 	for i := range c.Seeks {
-		if seek := &c.Seeks[i]; seek.isReplayed {
+		if seek := &c.Seeks[i]; seek.anyReaderReplayed {
 			snapshot.Replayed = append(snapshot.Replayed, seek.partition())
 		}
 	}

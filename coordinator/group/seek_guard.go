@@ -67,7 +67,7 @@ const (
 	neutralCommit  commitKind = iota // is stored, and says nothing about the seek
 	staleCommit                      // is dropped
 	outsideCommit                    // is stored, and replaces the seek
-	ignoringCommit                   // is stored; its sender reads new records, and has never fetched the offset
+	ignoringCommit                   // is stored; its sender works on, and has never fetched the offset
 	doubtfulCommit                   // is deferred
 	replayCommit                     // is stored; it lies between the offsets of a rewind
 	finalCommit                      // is stored, and ends the guard
@@ -88,6 +88,13 @@ func (c *control) admitCommit(s *State, member, topic string, commit *kmsg.Offse
 		seek.changeReader(member, s.now)
 	}
 
+	if seek.Phase == Written && c.owns(member, seek.partition()) {
+		seek.noteEarlyCommit(s.now)
+	}
+	if c.isBacklogProgress(s, seek, commit.Offset) {
+		c.backlogAdvancedAt[readerID(member)] = s.now
+	}
+
 	kind := c.classifyCommit(s, seek, member, commit.Offset)
 	switch kind {
 	case outsideCommit:
@@ -97,7 +104,7 @@ func (c *control) admitCommit(s *State, member, topic string, commit *kmsg.Offse
 	case doubtfulCommit:
 		seek.deferCommit(commit.Offset, stringOrEmpty(commit.Metadata))
 	case replayCommit:
-		c.noteReplay(s, seek, commit.Offset)
+		seek.becomeReplayed()
 	case finalCommit:
 		seek.settle()
 	}
@@ -132,7 +139,7 @@ func (c *control) classifyCommit(s *State, seek *Seek, member string, offset int
 	switch {
 	case seek.Settled:
 		return neutralCommit
-	case seek.Phase == Written && seek.isNewRecord(offset) && c.owns(member, seek.partition()):
+	case seek.Phase == Written && seek.hasKeptPosition(offset, s.now) && c.owns(member, seek.partition()):
 		return ignoringCommit
 	case seek.Phase == Written && !isRecent && c.staysUnassigned(seek.partition()):
 		// No owner will ever fetch the offset, so the guard would drop these commits forever.
@@ -160,14 +167,16 @@ func (seek *Seek) classifyReadersCommit(offset int64) commitKind {
 	return doubtfulCommit
 }
 
-// noteReplay records a commit between the offsets of a rewind, before it is stored.
-func (c *control) noteReplay(s *State, seek *Seek, offset int64) {
-	seek.becomeReplayed()
-
-	// Many clients repeat their last commit, which shows no work.
-	if stored, _ := c.storedOffset(s, seek); stored.offset != offset {
-		c.lastReplayAt[seek.Reader] = s.now
+// isBacklogProgress reports whether a commit shows work on records that the log had when the seek was written.
+func (c *control) isBacklogProgress(s *State, seek *Seek, offset int64) bool {
+	isInBacklog := seek.Offset < offset && (offset < seek.From || offset <= seek.logEnd)
+	if !isInBacklog {
+		return false
 	}
+
+	// Many clients repeat their last commit.
+	stored, _ := c.storedOffset(s, seek)
+	return offset != stored.offset && offset != seek.Deferred
 }
 
 // staysUnassigned reports whether a partition has no owner and is not going to get one, as when no member subscribes to
@@ -184,11 +193,12 @@ func (c *control) staysUnassigned(p Partition) bool {
 func (c *control) noteReached(s *State, seek *Seek) {
 	seek.reader.reach(seek.Deferred, s.now)
 
-	// A consumer may fetch several partitions, and then replay them one at a time. If it has not begun this one, the
-	// time counts from its last progress in another.
+	// A consumer may fetch several partitions, and then work through them one at a time. If it has not begun this one,
+	// the time counts from its last progress in another.
 	quietSince := seek.reader.reachedAt
-	if replayedAt := c.lastReplayAt[seek.Reader]; !seek.reader.hasReplayed && replayedAt.After(quietSince) {
-		quietSince = replayedAt
+	hasBegun := seek.reader.hasReplayed || seek.Deferred > seek.reader.reachedOffset
+	if advancedAt := c.backlogAdvancedAt[seek.Reader]; !hasBegun && advancedAt.After(quietSince) {
+		quietSince = advancedAt
 	}
 	if s.now.Sub(quietSince) < settleAfter {
 		return

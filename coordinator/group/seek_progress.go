@@ -54,11 +54,12 @@ type Seek struct {
 
 	// The remaining fields are not replicated. Losing them in a failover only makes the guard and the report
 	// more cautious.
-	reader        readerEvidence
-	isReplayed    bool      // a reader has committed an offset between those of a rewind
-	strayingSince time.Time // when the owner was first reported to read elsewhere
-	logEnd        int64     // at some time after the offset was written
-	hasLogEnd     bool
+	reader            readerEvidence
+	anyReaderReplayed bool      // a reader has committed an offset between those of a rewind
+	earlyCommitAt     time.Time // when an owner first committed without having fetched the offset
+	strayingSince     time.Time // when the owner was first reported to read elsewhere
+	logEnd            int64     // at some time after the offset was written
+	hasLogEnd         bool
 }
 
 // seekProgress has the replicated fields of a Seek that its consumers change.
@@ -152,12 +153,29 @@ func (seek *Seek) becomeFollowed() { seek.Start = AtTarget }
 // stray records that the owner has only asked for other records, and gives up on it after strayLimit.
 func (seek *Seek) stray(now time.Time) {
 	seek.Start = Elsewhere
+
+	// An owner that has neither fetched the offset nor committed may not have noticed its assignment yet.
+	if seek.Phase == Written && seek.earlyCommitAt.IsZero() {
+		return
+	}
 	if seek.strayingSince.IsZero() {
 		seek.strayingSince = now
 	}
 	if now.Sub(seek.strayingSince) >= strayLimit {
 		seek.becomeIgnored(now)
 	}
+}
+
+// noteEarlyCommit records a commit from an owner that has not fetched the offset.
+func (seek *Seek) noteEarlyCommit(now time.Time) {
+	if seek.earlyCommitAt.IsZero() {
+		seek.earlyCommitAt = now
+	}
+}
+
+// hasKeptPosition reports whether such a commit cannot be from a leftover batch.
+func (seek *Seek) hasKeptPosition(commit int64, now time.Time) bool {
+	return seek.isNewRecord(commit) || now.Sub(seek.earlyCommitAt) >= guardRewindFor
 }
 
 // becomeIgnored records that the owner does not read from the new offset.
@@ -173,7 +191,7 @@ func (seek *Seek) becomeReplaced() { seek.Phase = Replaced }
 // becomeReplayed records a commit between the offsets of a rewind.
 func (seek *Seek) becomeReplayed() {
 	seek.Phase = Committed
-	seek.isReplayed = true
+	seek.anyReaderReplayed = true
 	seek.reader.hasReplayed = true
 }
 

@@ -97,7 +97,7 @@ func (s *State) Watches() (watches []Watch) {
 	return watches
 }
 
-// ControlChanges counts the changes to pauses and seeks. While it stays the same, so does the result of Watches.
+// ControlChanges counts the changes to pauses and seeks. Watches need not be called again while it stays the same.
 func (s *State) ControlChanges() uint64 { return s.controlChanges }
 
 // WatchesWithoutLogEnd returns the watches for which SetLogEnds has yet to be called.

@@ -20,6 +20,6 @@ func TestRewindSucceedsWhileOnePartitionIsReplayedFirst(t *testing.T) {
 		seek := g.startSeek("--topic t --to earliest")
 		g.awaitReads([4]int{20, 20, 20, 20})
 		wait.NoError(t, func() error { return g.consumer.CommitRecords(t.Context(), &kgo.Record{Topic: "t", Offset: 4}) })
-		g.expectExit(seek, "seek", exit.OK, "4 of 4 partitions followed", "wait in 3 partitions")
+		g.expectExit(seek, "seek", exit.OK, "4 of 4 partitions followed", "queued in 3 partitions")
 	})
 }

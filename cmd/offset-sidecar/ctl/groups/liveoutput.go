@@ -99,7 +99,7 @@ func (s *liveSeek) printResult() {
 		phrase.Fprintf(out, "%d of %s followed.\n", followed, phrase.Quantity(len(s.partitions), "partition"))
 	}
 	if queued > 0 {
-		phrase.Fprintf(out, "The records wait in %s, because a consumer may finish one before it starts the next.\n",
+		phrase.Fprintf(out, "Reading is queued in %s, because a consumer may finish one before it starts the next.\n",
 			phrase.Quantity(queued, "partition"))
 	}
 	if paused > 0 && !s.precedesBackfillByKey {
