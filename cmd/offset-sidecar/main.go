@@ -12,6 +12,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/signal"
@@ -111,7 +112,7 @@ func configPrint(c *subcommand.Invocation) error {
 		return err
 	}
 	config.Print("run", func(format string, args ...any) { fmt.Fprintf(c.Stdout, format, args...) })
-	if err := config.Validate(true); err != nil {
+	if err := cmp.Or(c.CheckVariables(), config.Validate(true)); err != nil {
 		return exit.UsageError(err)
 	}
 	return nil

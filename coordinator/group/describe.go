@@ -74,6 +74,8 @@ type Description struct {
 	AppliesRemoval bool `json:"applies_removal,omitempty"`
 	// AppliesStarts is false if the active sidecar is older, and ignores [Command.Starts].
 	AppliesStarts bool `json:"applies_starts,omitempty"`
+	// KeepsHolds is false if the active sidecar is older, and resumes a partition that has no offset.
+	KeepsHolds bool `json:"keeps_holds,omitempty"`
 	// RecordsAuthor is false if the active sidecar is older, and ignores a command's [Author].
 	RecordsAuthor bool `json:"records_author,omitempty"`
 	// KnowsFrameworks is false if the active sidecar is older. Of [quirks.Framework] it then knows only Kafka Streams,

@@ -179,6 +179,8 @@ func TestPauseSkipsNothingInQuietPartition(t *testing.T) {
 			rig.Upgrade(t, c, upgraded)
 			g := startQuietGroup(t, k, upgraded.Addr(), name, 0)
 			if out := g.pause(""); rig.ActiveSidecar(t, c) != upgraded {
+				refusal, err := rig.TryCLI(t, "groups", "resume", name, "--execute", "--bootstrap", upgraded.Addr())
+				rig.CheckContains(t, fmt.Sprint(refusal, err), "older version", "Seek first")
 				g.followAdvice(out)
 			}
 			g.run("resume --execute")

@@ -283,7 +283,7 @@ var All = []Setting{
 			"A pattern sets the mode of matching groups: test-*=off",
 		set: func(c *Config, v string) error { return parseOffsetModes(&c.Mirror.Modes, v) }},
 	{Name: "require-import", Default: "true", IsBool: true, excludedFrom: []string{"dev"},
-		Usage: "refuse a group on which the sidecars lack the Read ACL; " +
+		Usage: "refuse a group, or its commits in a topic, on which the sidecars lack the Read ACL; " +
 			"with false, it runs without its offsets in the upstream cluster, and can skip records",
 		set: func(c *Config, v string) error { return parseBool(&c.Mirror.RequireImport, v) }},
 	{Name: "direct-consumers", Default: "handover", Arg: "handover|reject", excludedFrom: []string{"dev"},

@@ -81,7 +81,7 @@ func (m *Mirror) Summary() string {
 		{s.Troubled, "whose offsets cannot be mirrored"},
 		{s.Waiting, "waiting for an offset import that keeps failing"},
 		{s.ServedWithoutImport, "served while the upstream cluster cannot be read"},
-		{s.Kept, "kept local because of an upstream error"},
+		{s.Kept, "without a topic's Read ACL"},
 		{s.Denied, "without upstream ACLs"},
 		{s.NoLogin, "without a login (set --upstream-config)"},
 		{s.Unprotected, "with members but no claim"},

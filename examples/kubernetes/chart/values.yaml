@@ -50,7 +50,7 @@ livenessProbe:
 # ready before then: scale a running workload to zero first, and give a StatefulSet podManagementPolicy: Parallel.
 bootstrapExpect: 0
 
-# If Kafka denies the sidecars access to a group that has no offsets in the sidecars, its clients get
+# If Kafka denies the sidecars access to a group, its clients get
 # GROUP_AUTHORIZATION_FAILED. With false, they start from auto.offset.reset, which can skip records.
 requireImport: true
 

@@ -23,6 +23,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/identify"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
@@ -88,6 +89,9 @@ func Doctor(c *subcommand.Invocation) error {
 	config, err := c.Config("run")
 	if err != nil {
 		return err
+	}
+	if err := c.CheckVariables(); err != nil {
+		return exit.UsageError(err)
 	}
 	d := &doctor{config: config, groups: c.StringSlice("group"), Diagnosis: Diagnosis{OK: true}}
 	d.sidecarStatus, d.statusErr = fetchStatus(config.Net, config.Admin.Admin)
@@ -259,10 +263,13 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 	}
 	if len(sasl) > 0 {
 		slices.Sort(sasl)
-		d.fail("upstream", "set --upstream-config to a client properties file with credentials",
-			"%s requires SASL authentication (%s), and the sidecar has no credentials: "+
-				"groups that have offsets or members upstream are not served",
-			reachable[0], strings.Join(slices.Compact(sasl), ", "))
+		report, effect := d.fail, "it refuses every group whose mode is not off"
+		if !d.config.Mirror.Modes.Any() {
+			report, effect = d.warn, "only clients with their own login can use it"
+		}
+		report("upstream", "set --upstream-config to a client properties file with credentials, or --upstream-offsets off",
+			"%s requires SASL authentication (%s), and the sidecar has no credentials: %s",
+			reachable[0], strings.Join(slices.Compact(sasl), ", "), effect)
 		return
 	}
 	var err error

@@ -216,6 +216,9 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	if len(d.Members) == 0 {
 		p.uncommitted = p.heldIn(d)
 	}
+	if err == nil && !d.KeepsHolds && len(p.uncommitted) > 0 {
+		return false, p.unsafeResumeError(d)
+	}
 	return true, err
 }
 

@@ -269,7 +269,11 @@ func (p *pauseChange) printHolds(d *group.Description, unsafe []uncommitted) {
 	}
 
 	stderr := p.invocation.Stderr
-	phrase.Fprintf(stderr, "warning: %s.\n", report.HoldReason(listUncommitted(unsafe)))
+	if d.KeepsHolds {
+		phrase.Fprintf(stderr, "warning: %s.\n", report.HoldReason(listUncommitted(unsafe)))
+	} else {
+		phrase.Fprintf(stderr, "warning: "+olderResumeRisk, listUncommitted(unsafe))
+	}
 	if len(reasons) > 0 {
 		phrase.Fprintf(stderr, "The pause stores none, because %s.\n", strings.Join(reasons, ", or "))
 	}

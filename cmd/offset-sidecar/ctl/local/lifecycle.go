@@ -165,5 +165,3 @@ func handover(c *subcommand.Invocation) error {
 	}
 	return remote.Post(c, "/handover")
 }
-
-// unixTransport returns a transport that sends every request to a Unix socket.
