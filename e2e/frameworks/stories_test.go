@@ -117,7 +117,8 @@ func TestOlderSidecarIsGivenNoHarmfulCommand(t *testing.T) {
 			a.Run(t, "resume", a.Topic(0))
 		},
 		"quix": func(t *testing.T, a *application) {
-			rig.CheckContains(t, a.Run(t, "seek", a.SeekFlags(0, 1)...), "removes any member")
+			// It reports no fetches, so a rewind could not be confirmed.
+			rig.CheckContains(t, a.Run(t, "seek", a.SeekFlags(0, "+0")...), "removes any member")
 			a.Run(t, "pause")
 			a.Refused(t, reason, "resume", "--topic", a.Name)
 			a.Run(t, "resume")
