@@ -31,8 +31,23 @@ type Options struct {
 	ReadPastStop     bool
 	AcceptLastOffset bool
 	AcceptAnyExit    bool
+	TrustCommits     bool
 	ReadGroups       []string // other groups that are not paused
 }
+
+// CopyWait returns how long a copy must be quiet after its last commit.
+func (o Options) CopyWait() time.Duration {
+	if o.TrustCommits {
+		return 0
+	}
+	return o.FinalWait
+}
+
+// IdleTime returns how long a copy gets no second record, to show what it does when it is idle.
+func (o Options) IdleTime() time.Duration { return min(o.CopyWait(), 10*time.Second) }
+
+// WatchesCopy reports whether a part depends on seeing what the application's processes do.
+func (o Options) WatchesCopy() bool { return o.CopyWait() > 0 }
 
 // Task is what a worker has been asked to do.
 type Task struct {
@@ -286,7 +301,7 @@ func (m *Machine) Observe(now time.Time, described *group.Description) {
 	case Revoking:
 		if hasRevokedAll(described) {
 			m.phase = Waiting
-			m.waitUntil = now.Add(m.options.FinalWait)
+			m.waitUntil = now.Add(m.options.CopyWait())
 			m.progressAt = m.waitUntil
 		}
 	case Waiting:

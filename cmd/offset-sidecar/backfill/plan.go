@@ -93,6 +93,8 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 		p.object(cleanups.RefuseCompacted(), r.options.AcceptsCompacted())
 	}
 
+	p.object(r.options.CheckSystem(), false)
+
 	// A copy that joins a paused group gets none of the file's partitions. The listener is usually what has paused it.
 	if p.production.Stillness != preflight.Paused {
 		p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
@@ -165,8 +167,7 @@ func (p *plan) print(w io.Writer) {
 
 // describeLimit returns what a backfill that is done does not promise.
 func (p *plan) describeLimit() string {
-	return fmt.Sprintf("Done does not cover work that the application still holds after its last commit and "+
-		"--final-wait (%v).", p.options.FinalWait)
+	return p.options.DescribeLimit()
 }
 
 const orderIsGivenUp = "Order is given up: an old record can be processed after a newer one with the same key, " +

@@ -56,10 +56,10 @@ func (l *launcher) describeProgress(now time.Time) string {
 		phrase.Thousands(committed), offsets(total), 100*committed/max(1, total), phrase.Thousands(delivered),
 		l.doneParts, phrase.Quantity(len(l.parts), "part"))
 	switch {
-	case committed == total:
-		return fmt.Sprintf("%s; only the final wait (%v) is remaining.", text, l.options.FinalWait)
-	case rate > 0:
-		left := timeFor(total-committed, rate) + l.options.FinalWait
+	case committed == total && l.options.WatchesCopy():
+		return fmt.Sprintf("%s; waiting until each copy has been quiet for --final-wait (%v).", text, l.options.FinalWait)
+	case committed < total && rate > 0:
+		left := timeFor(total-committed, rate) + l.options.CopyWait()
 		return fmt.Sprintf("%s; %.0f a second, about %s remaining.", text, rate, phrase.Duration(left))
 	}
 	return text + "."

@@ -18,6 +18,10 @@ func (j *backfillJob) checkIsolation(assumesRewired bool) error {
 		return fmt.Errorf("%s has hostNetwork, so a copy could reach another pod's sidecar at %s: "+
 			"remove hostNetwork from the input", j, j.ClientAddr)
 	}
+	if text(j.spec(), "hostPID") == "true" && j.Options.WatchesCopy() {
+		return fmt.Errorf("%s has hostPID, so a worker could not tell when its own copy has gone quiet: remove hostPID "+
+			"from the input, or add --trust-commits if the application commits only finished work", j)
+	}
 	if others := filter(j.containers(), runsSidecar); len(others) > 0 {
 		return fmt.Errorf("the container %s of %s runs a sidecar, which would join production's cluster: "+
 			"name it %s if that is all it does, or else make it start only the application",

@@ -46,6 +46,10 @@ func (j *backfillJob) objects() []*yaml.Node {
 	j.arrangeContainers(workers, nodeAt(parts, "guard"), nodeAt(parts, "main"))
 	j.arrangeVolumes(items(parts, "volumes"))
 	j.detachFromProduction()
+	if j.Options.WatchesCopy() {
+		isShared := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!bool", Value: "true"}
+		merge(j.spec(), mapping("shareProcessNamespace", isShared))
+	}
 
 	job := nodeAt(parts, "job")
 	template := nodeAt(job, "spec", "template")

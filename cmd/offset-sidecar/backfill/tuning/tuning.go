@@ -38,7 +38,11 @@ var Flags = []cli.Flag{
 	},
 	&cli.DurationFlag{
 		Name: "final-wait", Value: defaults.FinalWait,
-		Usage: "`TIME` that the application gets to finish its work after its last commit, before SIGTERM",
+		Usage: "`TIME` for which a copy must be quiet after its last commit, and with --by-key the group before the first copy",
+	},
+	&cli.BoolFlag{
+		Name:  "trust-commits",
+		Usage: "the application commits only finished work, so stop a copy after its last commit, without watching it",
 	},
 	&cli.DurationFlag{
 		Name: "join-timeout", Value: defaults.JoinTimeout,
@@ -46,7 +50,7 @@ var Flags = []cli.Flag{
 	},
 	&cli.DurationFlag{
 		Name: "stall-timeout", Value: defaults.StallTimeout,
-		Usage: "fail a part after `TIME` without a delivery or a commit",
+		Usage: "fail a part after `TIME` without a delivery or a commit, or ten times that while its copy is busy",
 	},
 	&cli.BoolFlag{
 		Name:  "read-past-stop",
@@ -97,6 +101,7 @@ func Parse(c *subcommand.Invocation) (Options, error) {
 			ReadPastStop:     c.Bool("read-past-stop"),
 			AcceptLastOffset: c.Bool("accept-last-offset"),
 			AcceptAnyExit:    c.Bool("accept-any-exit"),
+			TrustCommits:     c.Bool("trust-commits"),
 			ReadGroups:       c.StringSlice("read-group"),
 		},
 		Force:          c.Bool("force"),
@@ -120,6 +125,7 @@ func (o Options) Args() (args []string) {
 	add("assume-paused", o.AssumePaused, false)
 	add("rate", o.Rate, 0)
 	add("final-wait", o.FinalWait, defaults.FinalWait)
+	add("trust-commits", o.TrustCommits, false)
 	add("join-timeout", o.JoinTimeout, defaults.JoinTimeout)
 	add("stall-timeout", o.StallTimeout, defaults.StallTimeout)
 	add("read-past-stop", o.ReadPastStop, false)

@@ -19,7 +19,6 @@ import (
 // chooseKeys makes the task a part of a backfill by key. Its ranges are those of --ranges, or else the whole file.
 func (t *task) chooseKeys(c *subcommand.Invocation) error {
 	t.Share = part.Share{Index: t.index, Parts: c.Int("parts")}
-	t.AssumesPaused = t.options.AssumePaused
 	if t.index < 0 || t.index >= t.Share.Parts {
 		return c.UsageError(fmt.Sprintf("--index %d: must be at least 0, and below --parts (%d)", t.index, t.Share.Parts))
 	}
@@ -60,7 +59,7 @@ func (t *task) preflightByKey(ctx context.Context, k *remote.Kafka) error {
 
 // checkProduction returns an error unless production stands still, or the part does not depend on that.
 func (t *task) checkProduction(ctx context.Context, k *remote.Kafka) error {
-	if !t.IsByKey() || t.AssumesPaused {
+	if !t.IsByKey() || t.options.AssumePaused {
 		return nil
 	}
 	_, err := preflight.CheckProduction(ctx, k, t.file)

@@ -36,6 +36,10 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 			Name:  "slice-partitions",
 			Usage: "give each part a slice of every partition, instead of laying the partitions end to end",
 		},
+		&cli.BoolFlag{
+			Name:  "watch-pod",
+			Usage: "without COMMAND, the application is all other visible processes, as in a pod with shareProcessNamespace",
+		},
 	}
 	launcherFlags := []cli.Flag{
 		&cli.StringFlag{Name: "ranges", Usage: "process the range file `PART` instead of a computed part of FILE"},
