@@ -131,6 +131,7 @@ func (t *brokerTable) versionInfo(node int32) versionInfo {
 		clusterID:          t.clusterID,
 		nodeID:             node,
 		servesOffsetsTopic: t.proxy.config.Topic != nil,
+		filter:             t.proxy.config.Filter,
 	}
 
 	if resp := t.versions[node]; resp != nil && node != anyNode {

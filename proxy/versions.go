@@ -50,6 +50,7 @@ type versionInfo struct {
 	consumerProtocol   bool   // the consumer protocol is served
 	advertiseHeartbeat bool   // advertise ConsumerGroupHeartbeat even if it is rejected
 	servesOffsetsTopic bool   // requests that may involve __consumer_offsets must be decoded
+	filter             Filter // so must those that it inspects; nil except in a backfill worker
 	clusterID          string // "" if unknown
 	nodeID             int32  // of the listener; -1 for the bootstrap listener
 }
@@ -163,7 +164,8 @@ func (info versionInfo) relayedVersions(key int16, v versions) versions {
 	if r.maxVersion != 0 {
 		v.max = min(v.max, r.maxVersion)
 	}
-	if info.servesOffsetsTopic && topic.Concerns(key) {
+	isFiltered := info.filter != nil && info.filter.Inspects(kmsg.Key(key))
+	if isFiltered || (info.servesOffsetsTopic && topic.Concerns(key)) {
 		v.max = min(v.max, kmsg.RequestForKey(key).MaxVersion())
 	}
 
