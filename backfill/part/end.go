@@ -33,23 +33,34 @@ type commit struct {
 	at     time.Time
 }
 
-// awaitEnd ends the final wait. A session can outlast that wait, so each holder must show that it has survived.
+// awaitEnd ends the phase Revoking. A session can outlast the final wait, so each holder must show that it has survived.
 func (m *Machine) awaitEnd(now time.Time, described *group.Description) {
-	isSilent := func(member group.MemberDescription) bool {
-		return m.holders[member.ID] && member.LastSeen.Before(m.waitUntil)
-	}
-	if now.Before(m.waitUntil) || slices.ContainsFunc(described.Members, isSilent) || m.verifiedAt.Before(m.finishedAt) {
-		return
-	}
-	isLastCheck := m.watchesProduction() && !m.task.SeesExit
-	if isLastCheck && m.verifiedAt.Before(m.waitUntil) {
+	unfinished := m.firstUnfinished()
+	if m.isLastChance {
+		if unfinished == nil {
+			m.beginFinalWait(now)
+		}
 		return
 	}
 
-	unfinished := m.firstUnfinished()
+	if m.revokedAt.IsZero() {
+		if !hasRevokedAll(described) {
+			return
+		}
+		m.revokedAt = now
+	}
+	isSilent := func(member group.MemberDescription) bool {
+		return m.holders[member.ID] && member.LastSeen.Before(m.finishedAt)
+	}
+	if slices.ContainsFunc(described.Members, isSilent) || m.verifiedAt.Before(m.finishedAt) {
+		return
+	}
+	isLastCheck := m.task.IsByKey() && !m.task.SeesExit
+	if isLastCheck && m.verifiedAt.Before(m.revokedAt) {
+		return
+	}
+
 	switch {
-	case unfinished != nil && m.isLastChance:
-		m.failStalled()
 	case unfinished != nil:
 		m.failf(Interrupted, "the application moved its offset in %s back to %d", unfinished.name(), unfinished.committed)
 	case m.task.SeesExit:
@@ -73,7 +84,7 @@ func (m *Machine) Exited(now time.Time, exit Exit) {
 
 	switch {
 	case m.phase.IsFinal():
-	case m.phase == Stopping && m.hasEndedCleanly() && m.watchesProduction():
+	case m.phase == Stopping && m.hasEndedCleanly() && m.task.IsByKey():
 		// Production must also have stood still while the application stored its last work.
 		m.finish(now, Leaving)
 	case m.phase == Stopping && m.hasEndedCleanly():
@@ -123,7 +134,7 @@ func (m *Machine) noteCommit(now time.Time, c *cursor) {
 
 	for len(c.unsettled) > 0 {
 		oldest := c.unsettled[0]
-		if now.Sub(oldest.at) < m.options.FinalWait || m.verifiedAt.Before(oldest.at) {
+		if now.Sub(oldest.at) < m.options.CopyWait() || m.verifiedAt.Before(oldest.at) {
 			break
 		}
 		c.settled = max(c.settled, min(oldest.offset, c.Stop))
@@ -135,6 +146,9 @@ func (m *Machine) noteCommit(now time.Time, c *cursor) {
 // settled returns the offsets that a failed part need not repeat. After a crash, a sink may have stored nothing at all.
 func (m *Machine) settled() (ranges rangefile.Ranges) {
 	if m.phase != Failed || m.isInDoubt || !m.hasEndedCleanly() {
+		return nil
+	}
+	if m.mayHoldWork() && !m.rest.wasQuiet {
 		return nil
 	}
 	for _, c := range m.cursors {

@@ -30,6 +30,7 @@ func TestPartIsDoneOnlyAfterACleanEnd(t *testing.T) {
 		h.task.SeesExit = true
 		h.options.AcceptAnyExit = test.acceptsAny
 		h.pass(usual.FinalWait)
+		h.pause()
 		h.leave()
 		h.expectPhase(Stopping)
 		h.Exited(h.now, test.exit)
@@ -108,17 +109,19 @@ func TestJobIsDoneOnlyIfEachOfItsConsumersHasLeft(t *testing.T) {
 
 // librdkafka leaves when the application hangs on a record that it has committed.
 func TestMemberThatLeavesAfterTheLastCommitNeedsExitZero(t *testing.T) {
-	for text, end := range map[string]func(*harness){
-		"has not exited": func(h *harness) { h.pass(usual.StallTimeout) },
-		"exit status 1":  func(h *harness) { h.Exited(h.now, crashed) },
+	for text, test := range map[string]struct {
+		end  func(*harness)
+		want Cause
+	}{
+		"has not exited": {func(h *harness) { h.pass(usual.StallTimeout) }, Stalled},
+		"exit status 1":  {func(h *harness) { h.Exited(h.now, crashed) }, Interrupted},
 	} {
 		h := child(t, 0, 10, usual)
 		h.fetch(0, 1<<20)
 		h.commit(10)
 		h.leave()
-		end(h)
-		h.expectPhase(Failed)
-		h.expectFailure(h.failure.Cause, text)
+		test.end(h)
+		h.expectFailure(test.want, text)
 	}
 }
 
@@ -130,17 +133,17 @@ func TestJobThatEndsBeforeTheHeldBackOffsetFails(t *testing.T) {
 	h.expectFailure(Interrupted, "held back")
 }
 
-func TestFailedPartSettlesOnlyOldCommitsAndOnlyAfterACleanEnd(t *testing.T) {
+func TestFailedPartSettlesOnlyEarlierCommitsAndOnlyAfterACleanEnd(t *testing.T) {
 	stop := func(h *harness) { h.Fail(Failuref(Interrupted, "stopped")) }
 	for name, test := range map[string]struct {
 		fail func(*harness)
 		exit Exit
 		want int64
 	}{
-		"interrupted":               {stop, terminated, 10},
-		"a commit after the stop":   {func(h *harness) { h.pass(time.Minute); stop(h); h.commit(35) }, terminated, 10},
+		"interrupted":               {stop, terminated, 20},
+		"a commit after the stop":   {func(h *harness) { h.pass(time.Minute); stop(h); h.commit(35) }, terminated, 20},
 		"a rewind":                  {func(h *harness) { h.commit(4); stop(h) }, terminated, 4},
-		"a job that ends too early": {(*harness).leave, finished, 10},
+		"a job that ends too early": {(*harness).leave, finished, 20},
 		"a failed upload":           {stop, failedStop, 0},
 		"a crash":                   {func(*harness) {}, crashed, 0},
 		"a crash behind a shell":    {func(*harness) {}, finished, 0},
@@ -152,7 +155,7 @@ func TestFailedPartSettlesOnlyOldCommitsAndOnlyAfterACleanEnd(t *testing.T) {
 		h := child(t, 0, 40, usual)
 		h.fetch(0, 1<<20)
 		for _, offset := range []int64{5, 10, 20, 30} {
-			h.pass(usual.FinalWait / 2)
+			h.pass(time.Second)
 			h.commit(offset)
 		}
 		test.fail(h)

@@ -27,6 +27,7 @@ const (
 	Skipped     Cause = "skipped"     // the application has chosen its own position
 	BadRange    Cause = "bad_range"   // the file does not match the upstream cluster
 	Unordered   Cause = "unordered"   // production does not stand still for a backfill by key
+	Unwatchable Cause = "unwatchable" // the application cannot be seen to go quiet
 )
 
 // Failure is the reason why a part is not done.
@@ -103,16 +104,38 @@ func (m *Machine) explainStall() string {
 		return "the upstream cluster does not show whether production stands still; is its coordinator down?"
 	}
 	if unfinished := m.firstUnfinished(); unfinished != nil {
-		return unfinished.explainStall()
+		return unfinished.explainStall() + m.explainNoCommit(unfinished)
 	}
 	if m.phase == Leaving && m.exit == nil {
 		return "a consumer has left the group with everything committed but perhaps not processed, " +
 			"and the application has not exited"
 	}
-	if m.phase == Revoking {
+	if m.phase == Revoking && m.revokedAt.IsZero() {
 		return "the application has committed everything, but has not revoked its partitions; it may hang on a record"
 	}
 	return "the application or the upstream cluster has not responded since the last commit"
+}
+
+// explainNoCommit returns further sentences on why the records that a cursor has delivered are not committed, or "".
+func (m *Machine) explainNoCommit(c *cursor) string {
+	const slowBatch = "If it needs longer for one batch, raise --stall-timeout"
+	switch {
+	case c.lastRecord < max(c.Start, c.committed):
+		return ""
+	case m.watch.excess != nil:
+		return fmt.Sprintf(". It is still busy: %v. %s", m.watch.excess, slowBatch)
+	}
+
+	text := ""
+	if m.task.Share.Parts > 1 {
+		text = ". With --by-key, its offsets have gaps, where the records of other keys are. An application that waits " +
+			"for the very next offset never gets past a gap, as with asyncAcks in Spring for Apache Kafka 3.3: " +
+			"turn that off in the copies"
+	}
+	if !m.options.WatchesCopy() {
+		text += ". " + slowBatch
+	}
+	return text
 }
 
 func (c *cursor) explainStall() string {

@@ -24,6 +24,7 @@ const (
 // Fetch is a Fetch request that awaits its response.
 type Fetch struct {
 	sentAt   time.Time
+	maxWait  time.Duration        // the client's
 	offsets  map[*cursor]position // of the part's partitions that the broker was asked for
 	withheld []emptyPartition     // those of the file's topics that it was not asked for
 	readsOn  bool                 // the response may have records past the stop
@@ -51,6 +52,7 @@ func (m *Machine) Fetch(now time.Time, req *kmsg.FetchRequest) *Fetch {
 	m.sawFetch = true
 	fetch := &Fetch{
 		sentAt: now, offsets: map[*cursor]position{}, readsOn: m.readsOn(now), room: m.limiter.responseRecords(now),
+		maxWait: time.Duration(req.MaxWaitMillis) * time.Millisecond,
 	}
 	if fetch.readsOn {
 		fetch.room = m.extras.responseRecords()
@@ -103,6 +105,10 @@ func (m *Machine) filterTopic(fetch *Fetch, t *kmsg.FetchRequestTopic) {
 			fetch.withheld = append(fetch.withheld, empty)
 			continue
 		}
+		if p.FetchOffset != empty.offset {
+			// That is the epoch of the client's last record. The broker would take a later one for a truncation (KIP-595).
+			p.LastFetchedEpoch = -1
+		}
 		fetch.offsets[c] = position{asked: empty.offset, sent: p.FetchOffset}
 		asked = append(asked, p)
 	}
@@ -137,6 +143,9 @@ func (m *Machine) withholds(fetch *Fetch, c *cursor, offset int64) bool {
 	if !m.sawJoin || m.phase.IsFinal() || m.limiter.debt(fetch.sentAt) > 0 || m.awaitsCheck(fetch.sentAt) {
 		return true
 	}
+	if m.awaitsProcesses() || m.holdsSecondRecord() || m.phase == Resting {
+		return true
+	}
 	hasEverything := c.isDelivered && offset >= min(c.next, c.limit)
 	return hasEverything && !m.passesStop(fetch, c)
 }
@@ -163,6 +172,14 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 		}
 	}
 
+	// Several fetches can be under way before the first record.
+	isHeld := m.holdsSecondRecord()
+	if isHeld {
+		fetch.room = 0
+	} else if m.measuresIdle() {
+		fetch.room = 1
+	}
+
 	size := 0
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
@@ -171,7 +188,7 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 			if at, wasAsked := fetch.offsets[c]; wasAsked {
 				m.checkLog(c, at.sent, p)
 				m.deliverPartition(now, fetch, c, at.sent, p)
-				if m.task.IsByKey() && len(p.RecordBatches) == 0 {
+				if (m.task.IsByKey() || isHeld) && len(p.RecordBatches) == 0 {
 					hideLogEnd(resp, p, at.asked)
 				}
 			}
@@ -184,6 +201,7 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 	for _, empty := range fetch.withheld {
 		empty.addTo(resp)
 	}
+	m.noteFirstRecord(now)
 
 	isFiltered := len(fetch.offsets) > 0 || len(fetch.withheld) > 0 || m.phase.IsFinal()
 	if size > 0 || fetch.hasScanned || !isFiltered {
@@ -192,7 +210,11 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 	if debt := m.limiter.debt(fetch.sentAt); debt > 0 {
 		return min(debt, emptyDelay)
 	}
-	return max(0, emptyDelay-now.Sub(fetch.sentAt))
+	delay := emptyDelay
+	if m.shouldBeIdle() {
+		delay = max(emptyDelay, min(fetch.maxWait, quietDelay))
+	}
+	return max(0, delay-now.Sub(fetch.sentAt))
 }
 
 // checkLog fails the part if the log has lost records that the application needs. They may have been delivered before,
@@ -254,7 +276,7 @@ func (m *Machine) deliverOffsets(
 			if kept > 0 || fetch.room <= 0 {
 				break
 			}
-			if cut, ok := m.cutToFit(b, first, fetch.room); ok {
+			if cut, ok := m.cutToFit(b, first, stop, fetch.room); ok {
 				m.deliverBatch(now, fetch, c, cut, first)
 				final = cut.Bytes()
 				break
@@ -287,13 +309,23 @@ func recordsIn(b batch.Batch, first, stop int64) int64 {
 	return min(offsets, b.Count())
 }
 
-// cutToFit returns a batch with the records at some number of offsets from first on, if there are any and b can be cut.
-func (m *Machine) cutToFit(b batch.Batch, first, offsets int64) (_ batch.Batch, ok bool) {
+// cutToFit returns a batch with the records at some number of offsets from first on, or else with the next one
+// before stop. It fails if there is none, or b cannot be cut.
+func (m *Machine) cutToFit(b batch.Batch, first, stop, offsets int64) (_ batch.Batch, ok bool) {
 	last, found := m.decoder.LastOffset(b, first, first+offsets)
 	if !found {
-		return b, false
+		records, _ := m.decoder.Records(b, first)
+		if len(records) == 0 || records[0].Offset >= stop {
+			return b, false
+		}
+		last = records[0].Offset
 	}
+
 	cut, err := m.decoder.Cut(b, first, last)
+	if err != nil && m.measuresIdle() {
+		m.failf(Unwatchable, "the batch at offset %d cannot be cut (%v), so the worker cannot deliver a single record, "+
+			"and see what the application does when it is idle; %s", first, err, TrustAdvice)
+	}
 	return cut, err == nil
 }
 

@@ -19,6 +19,9 @@ import (
 
 var topicID = rangefile.TopicID{1}
 
+// clientEpoch is the leader epoch of the last record that the application has fetched.
+const clientEpoch = 3
+
 // harness plays the broker, the coordinator and the application, for one range of partition t-0 in group g.
 type harness struct {
 	*testing.T
@@ -31,13 +34,16 @@ type harness struct {
 	aborted   []kmsg.FetchResponseTopicPartitionAbortedTransaction
 	version   int16
 	room      int64 // replaces the number of records in a response, unless it is 0
+	// duringFetch is called between a request and its response, unless it is nil.
+	duringFetch func()
 
 	asked    *kmsg.FetchRequest // what the broker got last
 	answered kmsg.FetchResponseTopicPartition
 	delay    time.Duration
 }
 
-var usual = Options{FinalWait: 30 * time.Second, JoinTimeout: time.Minute, StallTimeout: 10 * time.Minute}
+// usual is for the tests that are not about the application's activity.
+var usual = Options{TrustCommits: true, FinalWait: 30 * time.Second, JoinTimeout: time.Minute, StallTimeout: 10 * time.Minute}
 
 // newHarness has a log of the offsets 0 to 39 in batches of ten. The application has not joined yet.
 func newHarness(t *testing.T, start, stop int64, options Options) *harness {
@@ -154,10 +160,13 @@ func (h *harness) pass(d time.Duration) {
 // fetch returns the offsets that a consumer receives, and its next position.
 func (h *harness) fetch(offset int64, maxBytes int32) (offsets []int64, next int64) {
 	h.asked = &kmsg.FetchRequest{MaxBytes: maxBytes, Topics: []kmsg.FetchRequestTopic{
-		{TopicID: topicID, Partitions: []kmsg.FetchRequestTopicPartition{{FetchOffset: offset}}},
+		{TopicID: topicID, Partitions: []kmsg.FetchRequestTopicPartition{{FetchOffset: offset, LastFetchedEpoch: clientEpoch}}},
 	}}
 	pending := h.Fetch(h.now, h.asked)
 	pending.room = cmp.Or(h.room, pending.room)
+	if h.duringFetch != nil {
+		h.duringFetch()
+	}
 
 	resp := &kmsg.FetchResponse{Version: h.version}
 	for _, t := range h.asked.Topics {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -223,16 +224,25 @@ func TestReadingPastTheStopDeliversOnlyThePartsKeys(t *testing.T) {
 }
 
 func TestOutageDelaysDeliveriesByKeyUntilTheNextCheck(t *testing.T) {
-	for _, assumesPaused := range []bool{false, true} {
-		h := byKey(t, pieces(0, 10), 3)
-		h.task.AssumesPaused = assumesPaused
-		h.now = h.now.Add(time.Minute)
-		h.TopicsChecked(h.now, errors.New("no coordinator"))
-		if got, _ := h.fetch(0, 1<<20); (len(got) > 0) != assumesPaused {
-			t.Errorf("AssumesPaused is %v, and a fetch in an outage got %v", assumesPaused, got)
-		}
-		h.pass(0)
-		h.expectFetch(0, 3)
+	h := byKey(t, pieces(0, 10), 3)
+	h.now = h.now.Add(time.Minute)
+	h.TopicsChecked(h.now, errors.New("no coordinator"))
+	h.expectFetch(0)
+	h.pass(0)
+	h.expectFetch(0, 3)
+}
+
+// kafka-python 3 sends that epoch, and drops the response if the broker reports a divergence.
+func TestFetchThatTheWorkerMovesLosesItsEpoch(t *testing.T) {
+	h := byKey(t, pieces(0, 40), 3, 33)
+	epoch := func() int32 { return h.asked.Topics[0].Partitions[0].LastFetchedEpoch }
+	h.fetch(0, 1)
+	if epoch() != clientEpoch {
+		t.Errorf("a fetch that stays has the epoch %d, want %d", epoch(), clientEpoch)
+	}
+	h.fetch(4, 1)
+	if epoch() != -1 {
+		t.Errorf("a fetch that has moved has the epoch %d, want -1", epoch())
 	}
 }
 
@@ -243,10 +253,10 @@ func TestPartByKeyIsDoneOnlyIfProductionStoodStillToItsEnd(t *testing.T) {
 			h.task.SeesExit = seesExit
 			h.fetch(0, 1<<20)
 			h.commit(4)
-			h.pause()
-			h.pass(usual.FinalWait - time.Second)
+			h.pause(group.MemberName{ID: "a"})
 
 			h.now = h.now.Add(time.Second)
+			h.described.Control.Holding = nil
 			h.described.Members[0].LastSeen = h.now
 			h.Observe(h.now, &h.described)
 			if seesExit {

@@ -35,20 +35,6 @@ type Options struct {
 	ReadGroups       []string // other groups that are not paused
 }
 
-// CopyWait returns how long a copy must be quiet after its last commit.
-func (o Options) CopyWait() time.Duration {
-	if o.TrustCommits {
-		return 0
-	}
-	return o.FinalWait
-}
-
-// IdleTime returns how long a copy gets no second record, to show what it does when it is idle.
-func (o Options) IdleTime() time.Duration { return min(o.CopyWait(), 10*time.Second) }
-
-// WatchesCopy reports whether a part depends on seeing what the application's processes do.
-func (o Options) WatchesCopy() bool { return o.CopyWait() > 0 }
-
 // Task is what a worker has been asked to do.
 type Task struct {
 	Group string
@@ -57,8 +43,8 @@ type Task struct {
 	// Share is zero unless the backfill is by key. LogStarts then has the first offset of each partition's log.
 	Share     Share
 	LogStarts map[group.Partition]int64
-	// AssumesPaused means that nobody checks whether production stands still.
-	AssumesPaused bool
+	// HasTable means that the upstream cluster has the topic in which Goka would keep the group's state.
+	HasTable bool
 	// FileTopics has the ids of the range file's topics, by name. It need not have those of Ranges.
 	FileTopics map[string]rangefile.TopicID
 	// SeesExit means that the application is the worker's child, so that [Machine.Exited] is called.
@@ -74,16 +60,20 @@ type Phase string
 const (
 	Joining  Phase = "joining"  // the application has not yet subscribed to all of the part's topics
 	Reading  Phase = "reading"  // some range is not finished
+	Waiting  Phase = "waiting"  // the application may still do work that it has committed in advance
 	Revoking Phase = "revoking" // the caller pauses the whole group, and some member may still have a partition
-	Waiting  Phase = "waiting"  // the application gets time for the work that it has committed in advance
 	Stopping Phase = "stopping" // the caller stops the application, which must end cleanly
 	Leaving  Phase = "leaving"  // after the last commit, the application has exited, or must do so as a member has left
+	Resting  Phase = "resting"  // the caller pauses the whole group after an interruption; the part will fail
 	Done     Phase = "done"
 	Failed   Phase = "failed"
 )
 
 // IsFinal reports whether the part has a result, which never changes.
 func (p Phase) IsFinal() bool { return p == Done || p == Failed }
+
+// NeedsPause reports whether the caller must pause the whole group when the part enters this phase.
+func (p Phase) NeedsPause() bool { return p == Revoking || p == Resting }
 
 // Progress is a snapshot of a part. Its numbers count offsets.
 type Progress struct {
@@ -112,14 +102,16 @@ type Machine struct {
 	unread      rangefile.Ranges
 	limiter     limiter
 	extras      extras
+	watch       watch
+	rest        rest
 
 	phase      Phase
 	failure    *Failure
 	warnings   []string
 	startedAt  time.Time // when the application started; zero until then
 	joinedAt   time.Time // when Reading began
-	finishedAt time.Time // when Revoking began
-	waitUntil  time.Time // when the final wait ends
+	finishedAt time.Time // when Waiting, Revoking or Leaving began
+	revokedAt  time.Time // when all members had revoked their partitions; zero until then
 	progressAt time.Time // when the stall timeout starts, which is ahead during a wait of our own
 	verifiedAt time.Time // when the topics last had their ids and, by key, production stood still
 	observedAt time.Time // the time of the latest snapshot
@@ -296,18 +288,18 @@ func (m *Machine) Observe(now time.Time, described *group.Description) {
 			c.releaseEnd(now.Sub(m.progressAt))
 		}
 		if m.firstUnfinished() == nil {
-			m.finish(now, Revoking)
-		}
-	case Revoking:
-		if hasRevokedAll(described) {
-			m.phase = Waiting
-			m.waitUntil = now.Add(m.options.CopyWait())
-			m.progressAt = m.waitUntil
+			m.beginFinalWait(now)
 		}
 	case Waiting:
+		m.awaitQuiet(now)
+		return
+	case Revoking:
 		m.awaitEnd(now, described)
 	case Leaving:
 		m.awaitExit()
+	case Resting:
+		m.awaitRest(now, described)
+		return
 	default:
 		return
 	}
@@ -322,18 +314,23 @@ func (m *Machine) finish(now time.Time, phase Phase) {
 }
 
 func (m *Machine) checkStall(now time.Time) {
-	stalledFor := now.Sub(m.progressAt)
 	limit := m.options.StallTimeout
-	if m.isLastChance && m.firstUnfinished() != nil {
+	if m.isLastChance {
 		limit = min(limit, lastChance)
 	}
 
+	// Steady work on one batch brings no commit.
+	isWorking := m.watch.excess != nil || now.Sub(m.watch.busyAt) < limit
+	isExcused := isWorking && !m.isLastChance && !m.isOutOfPatience(now)
+	stalledFor := now.Sub(m.progressAt)
+	isStalled := stalledFor >= limit && !isExcused
+
 	switch {
-	case stalledFor >= limit && m.phase == Reading && m.isAllDelivered():
+	case isStalled && m.phase == Reading && m.isAllDelivered():
 		// Many applications commit what is left when they lose their partitions.
 		m.isLastChance = true
 		m.finish(now, Revoking)
-	case stalledFor >= limit:
+	case isStalled:
 		m.failStalled()
 	case stalledFor >= stallWarning && !m.sawStall:
 		m.sawStall = true
@@ -362,6 +359,10 @@ func (m *Machine) observeOffsets(now time.Time, described *group.Description) {
 }
 
 func (m *Machine) awaitJoin(now time.Time, described *group.Description) {
+	if m.awaitsProcesses() && len(described.Members) > 0 {
+		// The caller fails the part if it cannot find them.
+		return
+	}
 	missing := m.missingTopics(described)
 	if len(missing) > 0 {
 		if m.startedAt.IsZero() || now.Sub(m.startedAt) < m.options.JoinTimeout {

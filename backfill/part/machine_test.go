@@ -14,13 +14,9 @@ import (
 
 // waiting returns a part at the start of its final wait.
 func waiting(t *testing.T) *harness {
-	h := joined(t, 0, 10, usual)
-	h.fetch(0, 1<<20)
+	h := watched(t, 10)
 	h.pass(time.Second)
 	h.commit(10)
-	h.pause(group.MemberName{ID: "a"})
-	h.expectPhase(Revoking)
-	h.pause()
 	h.expectPhase(Waiting)
 	return h
 }
@@ -33,23 +29,37 @@ func TestPartIsDoneAfterTheFinalWait(t *testing.T) {
 	h.pass(28 * time.Second)
 	h.expectPhase(Waiting)
 	h.pass(time.Second)
+	h.pause(group.MemberName{ID: "a"})
+	h.expectPhase(Revoking)
+	h.pause()
+	h.expectPhase(Done)
+}
+
+func TestTrustedCommitsNeedNoFinalWait(t *testing.T) {
+	h := joined(t, 0, 10, usual)
+	h.expectFetch(0, span(0, 10)...)
+	h.commit(10)
+	h.pause()
 	h.expectPhase(Done)
 }
 
 func TestSilentMemberOrUnverifiedTopicPreventsSuccess(t *testing.T) {
 	h := waiting(t)
+	h.described.Control = &group.Control{Pauses: group.Pauses{{Partition: group.AllPartitions}}}
 	later := h.now.Add(time.Minute)
 	h.Observe(later, &h.described)
-	h.expectPhase(Waiting)
+	h.TopicsChecked(later, nil)
+	h.Observe(later, &h.described)
+	h.expectPhase(Revoking)
 
 	h.described.Members[0].LastSeen = later
-	h.TopicsChecked(h.now.Add(-time.Second), nil)
+	h.TopicsChecked(h.now, nil)
 	h.TopicsChecked(later, io.EOF)
 	h.Observe(later, &h.described)
-	h.expectPhase(Waiting)
+	h.expectPhase(Revoking)
 
 	h.TopicsChecked(later, Failuref(BadRange, "access is denied"))
-	h.expectPhase(Waiting)
+	h.expectPhase(Revoking)
 
 	h.TopicsChecked(later, &Failure{Cause: BadRange, Message: "recreated", Missing: h.task.Ranges})
 	h.expectFailure(BadRange, "recreated")
@@ -70,6 +80,7 @@ func TestDisturbanceInTheFinalWaitFails(t *testing.T) {
 		h := waiting(t)
 		disturb(h)
 		h.pass(usual.FinalWait)
+		h.pause()
 		h.expectFailure(Interrupted, text)
 	}
 }
@@ -177,7 +188,7 @@ func TestStallAfterTheLastDeliveryAcceptsTheCommitOfARevocation(t *testing.T) {
 		h.expectPhase(Revoking)
 		h.commit(offset)
 		h.pause()
-		h.pass(usual.FinalWait)
+		h.pass(lastChance)
 		h.expectPhase(want)
 	}
 }
@@ -206,4 +217,27 @@ func TestFirstCopyContinuesWithoutATopicThatItDoesNotRead(t *testing.T) {
 	if got := h.Progress().Unread; !slices.Equal(got, retired) {
 		t.Errorf("%v are unread, want %v", got, retired)
 	}
+}
+
+func TestStallByKeyNamesTheGaps(t *testing.T) {
+	h := byKey(t, pieces(0, 10), 3, 7)
+	h.expectFetch(0, 3, 7)
+	h.commit(4)
+	h.pass(usual.StallTimeout)
+	h.pass(lastChance)
+	h.expectFailure(Stalled, "never gets past a gap, as with asyncAcks")
+}
+
+func TestGokaWithATableIsSplitOnlyByKey(t *testing.T) {
+	join := &kmsg.JoinGroupRequest{
+		Group: "g", ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "copartition"}},
+	}
+	for _, task := range []Task{{}, {HasTable: true, Share: Share{Parts: 2}}} {
+		if _, ok := harnessFor(t, task, usual).send(join); !ok {
+			t.Errorf("%+v was refused", task)
+		}
+	}
+	h := harnessFor(t, Task{HasTable: true}, usual)
+	h.send(join)
+	h.expectFailure(Unsupported, "Goka with the table g-table")
 }

@@ -83,6 +83,10 @@ func (m *Machine) loseMember(now time.Time, what string) {
 
 // adviseOnIdleness returns advice for an application that may have ended because its last record was held back, or "".
 func (m *Machine) adviseOnIdleness() string {
+	if m.holdsSecondRecord() {
+		return ". If it ends when it is idle, let it wait for longer: its second record is held back for " +
+			m.options.IdleTime().String() + ", unless you " + TrustAdvice
+	}
 	isWaitingForEnd := func(c *cursor) bool { return c.isDelivered && c.limit < c.Stop }
 	if !slices.ContainsFunc(m.cursors, isWaitingForEnd) {
 		return ""

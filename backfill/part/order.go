@@ -33,10 +33,7 @@ func (t Task) Origins() map[group.Partition]int64 {
 	return origins
 }
 
-// watchesProduction reports whether the checks of the upstream cluster include that production stands still.
-func (m *Machine) watchesProduction() bool { return m.task.IsByKey() && !m.task.AssumesPaused }
-
 // awaitsCheck reports whether deliveries must wait, because production may have moved unnoticed.
 func (m *Machine) awaitsCheck(now time.Time) bool {
-	return m.watchesProduction() && now.Sub(m.verifiedAt) > maxCheckAge
+	return m.task.IsByKey() && now.Sub(m.verifiedAt) > maxCheckAge
 }

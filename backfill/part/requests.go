@@ -153,6 +153,9 @@ func (m *Machine) objectToSubscription(id, assignor string, topics []string) str
 	switch {
 	case hasChangelog && getsRecords:
 		return fmt.Sprintf("uses %s with state, whose changelogs it would share with production", framework.Name)
+	case framework.LoadsTable && m.task.HasTable && isOwnGroup && !m.task.IsByKey():
+		return fmt.Sprintf("uses %s with the table %s, in which copies that share a key would overwrite each other's "+
+			"values (only --by-key keeps them apart)", framework.Name, quirks.TableOf(id))
 	case framework.ChecksAssignment && isOwnGroup:
 		return fmt.Sprintf("uses %s, whose assignor cannot be limited to some partitions", framework.Name)
 	}

@@ -20,6 +20,9 @@ type Framework struct {
 	// isChangelog recognizes the topics from which it restores its state. It needs their partitions together with those
 	// of its input, and never commits in them. So a command leaves them alone.
 	isChangelog func(group, topic string) bool
+	// LoadsTable means that it keeps a value for each key in the topic [TableOf] its group, if that exists. It reads
+	// that topic once for each assignment, without subscribing to it.
+	LoadsTable bool
 
 	// Refusal says why no pause or live seek is safe, or is "".
 	Refusal string
@@ -66,6 +69,7 @@ var frameworks = []Framework{
 		Name:            "Goka",
 		Assignor:        "copartition",
 		IsCopartitioned: true,
+		LoadsTable:      true,
 		SeekWarning:     "its tables are not rewound",
 	},
 	{ // Seen in 11.2.
@@ -78,6 +82,9 @@ var frameworks = []Framework{
 
 // plainAssignors are those of the tested client libraries, which accept any part of their assignment.
 var plainAssignors = []string{"range", "roundrobin", "sticky", "cooperative-sticky", "RoundRobinAssigner"}
+
+// TableOf returns the name of a group's table, with Goka's default suffix.
+func TableOf(group string) string { return group + "-table" }
 
 func isFaustChangelog(group, topic string) bool {
 	return strings.HasPrefix(topic, group+"-") && strings.HasSuffix(topic, "-changelog")

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -20,9 +21,14 @@ type application struct {
 	*exec.Cmd
 	exited chan struct{}
 	worst  part.Exit // of the processes that have been reaped
+	// release ends the watch for an abort, because another process may get the same id.
+	release func() bool
 }
 
-func startApplication(c *subcommand.Invocation, command, environ []string, sidecar Sidecar) (*application, error) {
+// startApplication starts a command, whose processes are killed as soon as aborted is done.
+func startApplication(
+	aborted context.Context, c *subcommand.Invocation, command, environ []string, sidecar Sidecar,
+) (*application, error) {
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stdin = os.Stdin
 	cmd.Stdout = c.Stdout
@@ -40,6 +46,7 @@ func startApplication(c *subcommand.Invocation, command, environ []string, sidec
 	}
 
 	app := &application{Cmd: cmd, exited: make(chan struct{})}
+	app.release = context.AfterFunc(aborted, func() { _ = app.signal(syscall.SIGKILL) })
 	go func() {
 		_ = cmd.Wait()
 		close(app.exited)
@@ -58,6 +65,7 @@ func (app *application) done() <-chan struct{} {
 // stop sends SIGTERM, kills the processes that have not exited in time, and returns how the application has ended. It calls
 // whileWaiting regularly.
 func (app *application) stop(within time.Duration, whileWaiting func()) part.Exit {
+	defer app.release()
 	deadline := time.Now().Add(within)
 	wasRunning := !app.hasExited()
 	_ = app.signal(syscall.SIGTERM)

@@ -65,6 +65,11 @@ type attempt struct {
 	application *application // nil unless a child is running
 	pod         *podState    // nil if there is a command
 	status      Status       // the last one written
+	watcher     watcher
+
+	// aborted is done once a child must not do another thing: by key, production may be running.
+	aborted context.Context
+	abort   context.CancelFunc
 }
 
 // run implements 'worker run'.
@@ -82,8 +87,15 @@ func run(c *subcommand.Invocation, open Opener) error {
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()
+	a.aborted, a.abort = context.WithCancel(context.Background())
+	defer a.abort()
 	if len(a.command) > 0 {
-		stopWithLauncher(stop)
+		stopWithLauncher(func() {
+			if a.IsByKey() {
+				a.abort()
+			}
+			stop()
+		})
 	}
 
 	// Even a part that has already failed gets its sidecar. Otherwise its pod would never start, and so never end.
@@ -123,7 +135,7 @@ func NewDecoder(isByKey bool) (*batch.Decoder, error) {
 	return batch.NewDecoder(client), nil
 }
 
-// startMachine checks the part and creates its rules. It keeps checking the topics until ctx is done.
+// startMachine checks the part and creates its rules. It keeps checking the topics, also while the application stops.
 func (a *attempt) startMachine(ctx context.Context, decoder *batch.Decoder, log io.Writer) {
 	var k *remote.Kafka
 	var failure *part.Failure
@@ -138,7 +150,7 @@ func (a *attempt) startMachine(ctx context.Context, decoder *batch.Decoder, log 
 		a.filter.Fail(failure)
 		return
 	}
-	go a.watchTopics(ctx, k)
+	go a.watchTopics(a.aborted, k)
 }
 
 // watchTopics looks for a recreated topic, which a client that fetches by name would read in place of the old one. By key,
@@ -152,6 +164,9 @@ func (a *attempt) watchTopics(ctx context.Context, k *remote.Kafka) {
 			err = a.checkProduction(ctx, k)
 		}
 		a.filter.With(func(m *part.Machine) { m.TopicsChecked(began, err) })
+		if failure, isFailure := errors.AsType[*part.Failure](err); isFailure && failure.Cause == part.Unordered {
+			a.abort()
+		}
 
 		if !sleep.For(ctx, topicCheckInterval) {
 			return
@@ -205,7 +220,7 @@ func (a *attempt) prepareGroup(ctx context.Context) error {
 func (a *attempt) runWithChild(ctx context.Context, c *subcommand.Invocation) error {
 	if !a.status.Phase.IsFinal() {
 		var err error
-		a.application, err = startApplication(c, a.command, a.config.ChildEnviron(c.Environ()), a.sidecar)
+		a.application, err = startApplication(a.aborted, c, a.command, a.config.ChildEnviron(c.Environ()), a.sidecar)
 		a.filter.FailOn("starting the application", err)
 		a.report()
 	}
@@ -264,21 +279,24 @@ func (a *attempt) follow(ctx context.Context) {
 	defer span.End()
 	span.Set(tracing.AttrGroup.String(a.Group), tracing.AttrPart.Int(a.index), tracing.AttrOffsets.Int64(a.status.Total))
 
+	isPaused := false
 	for !a.status.Phase.IsFinal() {
 		select {
-		case <-ctx.Done():
-			a.filter.Fail(stopped)
 		case <-a.application.done():
 			a.observe()
 			a.stopApplication()
 		case <-time.After(observeInterval):
 			a.observe()
 		}
+		if ctx.Err() != nil {
+			a.filter.With(func(m *part.Machine) { m.Interrupt(time.Now(), stopped) })
+		}
 
 		if a.filter.Progress().Phase == part.Stopping {
 			a.stopApplication()
 		}
-		if a.filter.Progress().Phase == part.Revoking && a.status.Phase != part.Revoking {
+		if a.filter.Progress().Phase.NeedsPause() && !isPaused {
+			isPaused = true
 			a.filter.Pause(a.Group)
 		}
 		a.reportIfDue()
@@ -294,13 +312,16 @@ func (a *attempt) observe() {
 	hasStarted := err == nil || a.application != nil
 
 	// The snapshot is taken under the lock, so that it has every member whose requests the rules have seen.
+	var hasJoined bool
 	a.filter.With(func(m *part.Machine) {
 		described := a.filter.Groups.Describe(a.Group)
 		if hasStarted {
 			m.Started(time.Now())
 		}
 		m.Observe(time.Now(), &described)
+		hasJoined = len(described.Members) > 0
 	})
+	a.watchCopy(hasJoined)
 }
 
 // reportIfDue reports a new phase at once, and other progress at intervals.

@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
@@ -106,6 +107,8 @@ type task struct {
 	command []string
 	options tuning.Options
 	config  *settings.Config
+
+	watchesPod bool
 }
 
 func readTask(c *subcommand.Invocation) (*task, error) {
@@ -117,7 +120,7 @@ func readTask(c *subcommand.Invocation) (*task, error) {
 	if err != nil {
 		return nil, exit.UsageError(err)
 	}
-	t := &task{file: file, index: c.Int("index"), command: command}
+	t := &task{file: file, index: c.Int("index"), command: command, watchesPod: c.Bool("watch-pod")}
 	t.Task = part.Task{
 		Group: file.Group, FileTopics: map[string]rangefile.TopicID{},
 		SeesExit: len(command) > 0, SkipsUnreadTopics: c.Bool("skip-unread-topics"),
@@ -243,12 +246,14 @@ func (t *task) preflight(ctx context.Context) (_ *remote.Kafka, err error) {
 	t.Ranges = identified
 
 	// Newer clients fetch by id, and must get nothing of the file's other topics either.
-	topics, err := k.DescribeTopics(ctx, slices.Collect(maps.Keys(t.FileTopics)))
+	table := quirks.TableOf(t.Group)
+	topics, err := k.DescribeTopics(ctx, slices.AppendSeq([]string{table}, maps.Keys(t.FileTopics)))
 	if err != nil {
 		return nil, err
 	}
 	for name, topic := range topics {
-		if topic.Err == nil {
+		t.HasTable = t.HasTable || (name == table && topic.Err == nil)
+		if _, isInFile := t.FileTopics[name]; isInFile && topic.Err == nil {
 			t.FileTopics[name] = rangefile.TopicID(topic.ID)
 		}
 	}

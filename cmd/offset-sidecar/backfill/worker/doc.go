@@ -2,7 +2,7 @@
 //
 // That sidecar starts empty, has no peers, and shares no group with the upstream cluster (settings.go). Its proxy shows
 // the application's requests to the rules in package part (package filter), and one loop shows them the group
-// (attempt.go).
+// (attempt.go) and what the application's processes do (watch.go).
 //
 // A worker reports through a file in its state directory (status.go). On one machine, 'backfill' reads that file, and
 // the application is the worker's child (application.go). In a pod, 'worker wait' reads it and exits with the result.

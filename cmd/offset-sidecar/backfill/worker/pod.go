@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
-	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -46,10 +45,4 @@ func (a *attempt) completeStatus(status *Status) {
 		a.pod.stopWatching()
 	}
 	status.Warnings = slices.Concat(a.pod.warnings, status.Warnings)
-
-	// The worker does not see how the application ends, so a failed part settles nothing. A range file cannot name
-	// the keys of a part.
-	if status.Failure != nil && !a.IsByKey() {
-		status.Unfinished = rangefile.File{Group: a.Group, Ranges: a.Ranges}.Encode()
-	}
 }

@@ -104,10 +104,11 @@ const workerAddr = "127.0.0.1:19092"
 var billingPart = rangefile.File{Group: "billing", Ranges: rangefile.Ranges{{Topic: "t", Start: 5, Stop: 15}}}
 
 // startWorker starts a broker and the pod's worker, and then 'worker wait', which it returns.
-func (p *pod) startWorker() *container {
+func (p *pod) startWorker(flags ...string) *container {
 	p.kafka = cmdtest.FakeKafka(p.t).ListenAddrs()[0]
 	cmdtest.Produce(p.t, p.kafka, "t", 0, 20)
-	p.start("run", cmdtest.File(p.t, "gap.json", string(billingPart.Encode())), "--upstream", p.kafka, "--listen", workerAddr)
+	file := cmdtest.File(p.t, "gap.json", string(billingPart.Encode()))
+	p.start(append([]string{"run", file, "--upstream", p.kafka, "--listen", workerAddr}, flags...)...)
 	wait.NoError(p.t, func() error {
 		_, err := ReadStatus(p.dir)
 		return err
@@ -141,14 +142,14 @@ func TestPodWarnsEarlyOfAnApplicationThatDoesNotJoin(t *testing.T) {
 			t.Errorf("no warning in:\n%s", main.output.String())
 		}
 		main.expect(exitPermanent, "made no connection", "may have crashed")
-		cmdtest.AssertLacks(t, main.output.String(), "host's network", "Unfinished")
+		cmdtest.AssertLacks(t, main.output.String(), "host's network")
 	})
 }
 
-func TestPodNamesACrashAndItsUnfinishedRanges(t *testing.T) {
+func TestPodNamesACrash(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		p := newPod(t)
-		main := p.startWorker()
+		main := p.startWorker("--trust-commits")
 		application := consumer(t, workerAddr, kgo.DisableAutoCommit())
 		records := application.PollRecords(t.Context(), 3).Records()
 		if err := application.CommitRecords(context.Background(), records...); err != nil {
@@ -156,12 +157,16 @@ func TestPodNamesACrashAndItsUnfinishedRanges(t *testing.T) {
 		}
 		application.Close()
 		main.expect(1, "may have crashed", "'kubectl logs --previous pod-7 -c app'")
+	})
+}
 
-		_, line, _ := strings.Cut(main.output.String(), "Unfinished ranges of this part: ")
-		line, _, _ = strings.Cut(line, "\n")
-		rest, err := rangefile.Read(cmdtest.File(t, "rest.json", line))
-		if err != nil || rest.Group != "billing" || rest.Ranges.Count() != 10 {
-			t.Errorf("got %v (%v), want the whole part, because a commit before a crash proves nothing", rest, err)
+func TestPodThatCannotSeeItsApplicationDeliversNothing(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		main := newPod(t).startWorker()
+		application := consumer(t, workerAddr)
+		main.expect(exitPermanent, "shareProcessNamespace", "--trust-commits")
+		if count := application.BufferedFetchRecords(); count > 0 {
+			t.Errorf("the application got %d records", count)
 		}
 	})
 }

@@ -35,8 +35,6 @@ type Status struct {
 	HTTP    string    `json:"http,omitempty"` // the address of its metrics
 	// ProcessGroup is that of the application while it runs as the worker's child, and otherwise 0.
 	ProcessGroup int `json:"process_group,omitempty"`
-	// Unfinished is a range file with what a failed part in a pod must repeat.
-	Unfinished json.RawMessage `json:"unfinished,omitempty"`
 }
 
 // ReadStatus returns the status in a state directory. Before the first one, the error matches fs.ErrNotExist.

@@ -82,14 +82,11 @@ func awaitResult(ctx context.Context, c *subcommand.Invocation, dir string) erro
 	}
 }
 
-// reportResult returns a part's result. After a failure it prints what is left to do, and where a crash would show.
+// reportResult returns a part's result. A failure says where a crash would show.
 func reportResult(c *subcommand.Invocation, status Status) error {
 	failure := status.Failure
 	if failure == nil {
 		return nil
-	}
-	if !failure.IsPermanent() && status.Unfinished != nil {
-		fmt.Fprintf(c.Stdout, "Unfinished ranges of this part: %s\n", status.Unfinished)
 	}
 
 	hasLostConsumer := failure.Cause == part.Interrupted && failure.Position != ""
