@@ -133,7 +133,7 @@ func (m *Machine) awaitQuiet(now time.Time) {
 	case w.excess != nil && isOverdue && w.busyAt.After(m.finishedAt) && !w.hasWarned:
 		w.hasWarned = true
 		m.warn(fmt.Sprintf("a copy has committed everything, but keeps running, because %s is busier than when it was "+
-			"idle. If that is not work on records, %s", w.excess.Subject(), TrustAdvice))
+			"idle. Wait for it, or %s", w.excess.Subject(), TrustAdvice))
 	}
 }
 

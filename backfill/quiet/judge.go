@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -107,6 +108,9 @@ func (j *Judge) exceedsIdle(measure Measure, level float64) bool {
 		return level > 2*idle+20
 	case measure.Kind == Writes:
 		return level > 1.3*idle+0.6
+	case strings.HasSuffix(measure.Thread, " CompilerThre"):
+		// Java goes on compiling for minutes, and wakes up least while it compiles most.
+		return false
 	case level > 2*idle+3:
 		return true
 	}

@@ -6,9 +6,9 @@ import (
 )
 
 func TestExcess(t *testing.T) {
-	main, pool, compiler := Measure{Wakeups, "main"}, Measure{Wakeups, "pool"}, Measure{Wakeups, "compiler"}
+	main, pool, timer := Measure{Wakeups, "main"}, Measure{Wakeups, "pool"}, Measure{Wakeups, "timer"}
 	writes, cpu := Measure{Kind: Writes}, Measure{Kind: CPU}
-	idle := Sample{main: 10, compiler: 200, writes: 2, cpu: 10}
+	idle := Sample{main: 10, timer: 200, writes: 2, cpu: 10}
 	every := func(n int, sample Sample) func(int) Sample {
 		return func(second int) Sample {
 			if second%n == 0 {
@@ -31,7 +31,8 @@ func TestExcess(t *testing.T) {
 		"writes of a thread that polls": {
 			every(1, Sample{main: 10, writes: 22}), "it writes 22.0 times a second, against 2.0",
 		},
-		"a computation": {every(1, Sample{cpu: 900}), "it uses 900 ms of CPU"},
+		"Java's compiler": {every(1, Sample{{Wakeups, "C2 CompilerThre"}: 20}), ""},
+		"a computation":   {every(1, Sample{cpu: 900}), "it uses 900 ms of CPU"},
 	} {
 		var j Judge
 		for range 10 {
