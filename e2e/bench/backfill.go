@@ -5,14 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -50,6 +51,7 @@ type incident struct {
 
 	mu       sync.Mutex
 	seen     map[[2]int64]bool   // the backlog's processed records, by partition and offset
+	reads    int                 // of those
 	firstNew map[int64]time.Time // by partition
 	keys     map[string]keyState
 }
@@ -68,74 +70,93 @@ func (b *bench) backlog() error {
 		return err
 	}
 	row("new records read, and backlog done", fmt.Sprintf("%.1f s", reached.Sub(began).Seconds()), "", "")
+	printLoad()
 	return in.checkComplete()
 }
 
+// printLoad prints the machine's load averages, on Linux. They include the benchmark's own processes.
+func printLoad() {
+	content, _ := os.ReadFile("/proc/loadavg")
+	if fields := strings.Fields(string(content)); len(fields) >= 2 {
+		row("load average of 1 and 5 minutes", "", "", fields[0]+", "+fields[1])
+	}
+}
+
 // backfill measures the same with a live seek and workers, all with default settings.
-func (b *bench) backfill() error { return b.runBackfill("backfill", false) }
-
-// backfillByKey splits by key, and pauses the group until the workers are done.
-func (b *bench) backfillByKey() error { return b.runBackfill("backfill-by-key", true) }
-
-func (b *bench) runBackfill(name string, isByKey bool) error {
-	in := &incident{name: name}
+func (b *bench) backfill() error {
+	in := &incident{name: "backfill"}
 	defer in.stop()
 	binary, buildErr := lab.Binary()
 	dir, dirErr := lab.TempDir("backfill")
 	if err := errors.Join(buildErr, dirErr, in.start(b, b.sidecar.Addr())); err != nil {
 		return err
 	}
-	file := filepath.Join(dir, "gap.json")
-	groups := func(args ...string) error {
-		always := []string{in.name, "--bootstrap", b.sidecar.Addr(), "--execute"}
-		_, err := lab.Run(nil, binary, slices.Concat([]string{"groups"}, args, always)...)
-		return err
-	}
-	args := []string{"backfill", file, "--upstream", b.kafka.Addrs(), "--workers", strconv.Itoa(backfillWorkers),
-		"--force", "--execute"}
 
 	began := time.Now()
-	if isByKey {
-		args = append(args, "--by-key")
-		if err := groups("pause"); err != nil {
-			return err
-		}
-	}
-	if err := groups("seek", "--all-topics", "--to", "latest", "--live", "--save", file); err != nil {
-		return err
-	}
-	launcher, err := lab.StartProcess("backfill", nil, binary, slices.Concat(args, []string{"--"}, in.app)...)
+	file := filepath.Join(dir, "gap.json")
+	_, err := lab.Run(nil, binary, "groups", "seek", in.name, "--all-topics", "--to", "latest", "--live", "--save", file,
+		"--bootstrap", b.sidecar.Addr(), "--execute")
 	if err != nil {
 		return err
 	}
-	peak := workerPeakMB(launcher)
-	took := time.Since(began)
-	if code, err := launcher.Wait(); code != 0 {
-		return fmt.Errorf("exit code %d (%v):\n%s", code, err, launcher.Tail(20))
-	}
-	if isByKey {
-		if err := groups("resume"); err != nil {
-			return err
-		}
-	}
-
-	reached, newErr := in.awaitNewRecords()
-	saved, readErr := rangefile.Read(file)
-	if err := errors.Join(newErr, readErr); err != nil {
+	launcher, peak, err := finishBackfill(binary, in.backfillArgs(b, file))
+	if err != nil {
 		return err
 	}
-	repeated := -saved.Ranges.Count()
+	return in.report(launcher, began, time.Now(), peak)
+}
+
+// backfillByKey stops the group's members, splits their backlog by key, and starts them again.
+func (b *bench) backfillByKey() error { return b.runByKey("backfill-by-key") }
+
+// backfillTrusted is the same without watching the copies.
+func (b *bench) backfillTrusted() error { return b.runByKey("backfill-trusted", "--trust-commits") }
+
+func (b *bench) runByKey(name string, flags ...string) error {
+	in := &incident{name: name}
+	defer in.stop()
+	binary, buildErr := lab.Binary()
+	if err := errors.Join(buildErr, in.start(b, b.kafka.Addrs())); err != nil {
+		return err
+	}
+
+	began := time.Now()
+	if err := in.stopMembers(); err != nil {
+		return err
+	}
+	launcher, peak, err := finishBackfill(binary, in.backfillArgs(b, append(flags, "--group", name, "--by-key")...))
+	if err != nil {
+		return err
+	}
+	done := time.Now()
+	if err := in.startMembers(b.kafka.Addrs()); err != nil {
+		return err
+	}
+	return in.report(launcher, began, done, peak)
+}
+
+func (in *incident) backfillArgs(b *bench, own ...string) []string {
+	always := []string{"--upstream", b.kafka.Addrs(), "--workers", strconv.Itoa(backfillWorkers), "--force", "--execute"}
+	return slices.Concat([]string{"backfill"}, own, always, []string{"--"}, in.app)
+}
+
+// report prints the result of a backfill that has succeeded, and checks it.
+func (in *incident) report(launcher *lab.Process, began, done time.Time, peak float64) error {
+	reached, err := in.awaitNewRecords()
+	if err != nil {
+		return err
+	}
 	for _, line := range launcher.Lines() {
-		if _, output, _ := strings.Cut(line, "] "); in.note(output) {
-			repeated++
-		}
+		_, output, _ := strings.Cut(line, "] ")
+		in.note(output, false)
 	}
 
 	row("new records read", "", fmt.Sprintf("%.1f s", reached.Sub(began).Seconds()), "")
-	row("backlog done, with the final waits", "", fmt.Sprintf("%.1f s", took.Seconds()), "")
-	row("records that the workers repeated", "", fmt.Sprint(repeated), "")
+	row("backlog done, with the final waits", "", fmt.Sprintf("%.1f s", done.Sub(began).Seconds()), "")
+	row("records of the backlog that were repeated", "", fmt.Sprint(in.repeats()), "")
 	row("keys that end with a stale value", "", fmt.Sprint(in.staleKeys()), "")
 	row("peak RSS of a worker's sidecar", "", fmt.Sprintf("%.1f MB", peak), "")
+	printLoad()
 	return in.checkComplete()
 }
 
@@ -174,14 +195,35 @@ func (in *incident) start(b *bench, addr string) error {
 	}
 
 	in.app = []string{filepath.Join(paths.Cache, "python/bin/python"),
-		filepath.Join(paths.Root, "e2e/clients/python/backfill.py"), "plain", in.name, in.name}
+		filepath.Join(paths.Root, "e2e/clients/python/backfill.py"), "closes", in.name, in.name}
+	return in.startMembers(addr)
+}
+
+// stopMembers returns once the members have committed and left.
+func (in *incident) stopMembers() error {
+	for _, member := range in.processes {
+		if err := member.Signal(syscall.SIGTERM); err != nil {
+			return err
+		}
+	}
+	for _, member := range in.processes {
+		if _, err := member.Wait(); err != nil {
+			return err
+		}
+	}
+	in.processes = nil
+	return nil
+}
+
+// startMembers returns once each member has read a record.
+func (in *incident) startMembers(addr string) error {
 	for range backlogSizes {
 		member, err := lab.StartProcess("member", []string{"KAFKA_BOOTSTRAP_SERVERS=" + addr}, in.app[0], in.app[1:]...)
 		if err != nil {
 			return err
 		}
 		in.processes = append(in.processes, member)
-		go member.Follow(func(line string) { in.note(line) })
+		go member.Follow(func(line string) { in.note(line, true) })
 	}
 	for _, member := range in.processes {
 		if _, err := member.WaitLine(0, func(line string) bool { return strings.HasPrefix(line, "read ") }); err != nil {
@@ -221,22 +263,28 @@ func (in *incident) produce(ctx context.Context, b *bench) error {
 		wait.Until(func() error { return kadm.NewClient(client).CommitAllOffsets(ctx, in.name, starts) }))
 }
 
-// note reports whether a line of output is that of a processed record, and records it.
-func (in *incident) note(line string) bool {
+// note records a line of output of a member or a copy, if it is that of a processed record.
+func (in *incident) note(line string, isMember bool) {
 	var micros, partition, offset int64
 	if _, err := fmt.Sscanf(line, "read %d %d %d", &micros, &partition, &offset); err != nil {
-		return false
+		return
 	}
 
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if offset < backlogSizes[partition] {
 		in.seen[[2]int64{partition, offset}] = true
+		in.reads++
 		in.store(keyOf(partition, offset), offset, micros)
-	} else if in.firstNew[partition].IsZero() {
+	} else if isMember && in.firstNew[partition].IsZero() {
 		in.firstNew[partition] = time.UnixMicro(micros)
 	}
-	return true
+}
+
+func (in *incident) repeats() int {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.reads - len(in.seen)
 }
 
 func (in *incident) store(key string, offset, micros int64) {

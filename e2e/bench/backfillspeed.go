@@ -12,6 +12,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -52,6 +54,21 @@ func (t *filledTopic) command(more ...string) ([]string, error) {
 	path := filepath.Join(dir, "gap.json")
 	args := []string{"backfill", path, "--upstream", t.bench.kafka.Addrs(), "--force", "--execute"}
 	return append(args, more...), rangefile.Write(path, rangefile.File{Group: t.name, Ranges: t.ranges})
+}
+
+// commitStarts puts the group at the start of its ranges, as a backfill by key needs it.
+func (t *filledTopic) commitStarts() error {
+	client, err := kgo.NewClient(kgo.SeedBrokers(t.bench.kafka.Addrs()))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	var starts kadm.Offsets
+	for _, r := range t.ranges {
+		starts.AddOffset(r.Topic, r.Partition, r.Start, -1)
+	}
+	return wait.Until(func() error { return kadm.NewClient(client).CommitAllOffsets(context.Background(), t.name, starts) })
 }
 
 // finishBackfill runs a backfill to its end, and returns its process and the peak RSS of its workers.
@@ -202,7 +219,7 @@ func (b *bench) backfillMemory() error {
 	for _, run := range []struct {
 		mib   int64
 		flags []string
-	}{{15, nil}, {200, nil}, {31, []string{"--by-key", "--assume-paused"}}} {
+	}{{15, nil}, {200, nil}, {31, []string{"--by-key"}}} {
 		mib := run.mib
 		name := fmt.Sprint("expands", mib)
 		topic, err := b.fillTopic(name, 1, mib*32, 32<<10, kgo.ProducerBatchCompression(kgo.ZstdCompression()),
@@ -211,6 +228,9 @@ func (b *bench) backfillMemory() error {
 			return err
 		}
 		topic.ranges[0].Stop -= 5
+		if err := topic.commitStarts(); err != nil {
+			return err
+		}
 
 		args, err := topic.command(append(run.flags, "--final-wait=0s", "--", "sh", "-c",
 			`exec kcat -b "$KAFKA_BOOTSTRAP_SERVERS" -G "$0" -q -f '' -X receive.message.max.bytes=1000000000 "$0"`, name)...)

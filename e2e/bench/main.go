@@ -10,7 +10,8 @@
 // minutes and run only with -only: rest, sizing, memory, mirrored, readers, consumers, seek, failover, tls and tuning.
 // Of these, memory needs root, for control groups. With -against, tls includes the other binary.
 //
-// With -only, backlog measures Kafka alone on the load that backfill and backfill-by-key measure with workers.
+// With -only, backlog measures Kafka alone on the load that backfill, backfill-by-key and backfill-trusted measure
+// with workers.
 // The benchmark datapath needs both root and -against.
 package main
 
@@ -61,6 +62,7 @@ var parts = []struct {
 	{"backlog", (*bench).backlog, true},
 	{"backfill", (*bench).backfill, true},
 	{"backfill-by-key", (*bench).backfillByKey, true},
+	{"backfill-trusted", (*bench).backfillTrusted, true},
 	{"backfill-threads", (*bench).backfillThreads, true},
 	{"backfill-resume", (*bench).backfillResume, true},
 	{"backfill-rate", (*bench).backfillRate, true},

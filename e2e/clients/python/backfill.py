@@ -43,6 +43,9 @@ if habit == "fails-at-sigterm":
     signal.signal(signal.SIGTERM, lambda *_: os._exit(1))
 if habit == "ignores-sigterm":
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
+is_running = True
+if habit == "closes":
+    signal.signal(signal.SIGTERM, lambda *_: globals().update(is_running=False))
 if habit == "tls":
     brokers["security.protocol"] = "SSL"
 if habit == "sasl":
@@ -65,7 +68,7 @@ else:
     consumer.subscribe([topic], on_assign=on_assign, on_revoke=on_revoke)
 
 count = 0
-while True:
+while is_running:
     if other is not None:
         other.poll(0)
     if habit == "renews-idle-consumer" and count % 500 == 499:
@@ -95,3 +98,4 @@ while True:
             consumer.commit(offsets=[TopicPartition(topic, record.partition(), record.offset())], asynchronous=False)
         if habit == "commits-by-count" and count % 150 == 0:
             consumer.commit(asynchronous=False)
+consumer.close()
