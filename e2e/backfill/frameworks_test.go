@@ -91,6 +91,18 @@ func TestReactorKafkaProcessesExactlyTheFile(t *testing.T) {
 	s.expectExact(s.start(s.framework("reactor"), "--retries", "0"))
 }
 
+func TestGokaWithATableIsRefusedByOffset(t *testing.T) {
+	t.Parallel()
+	s := simpleScene(t)
+	for _, suffix := range []string{"-other", "-table"} {
+		_, err := s.admin().CreateTopic(rig.Context(t), 1, 1, nil, s.name+suffix)
+		rig.Check(t, err)
+	}
+	p := s.start(s.framework("goka"))
+	s.expect(p, 1, "uses Goka with the table "+s.name+"-table", "--by-key")
+	s.checkNothingRead(p)
+}
+
 func TestFrameworksThatCannotWorkAreRefusedAtTheirFirstJoin(t *testing.T) {
 	// Faust does not support Kafka 4.
 	rig.Install(t, "frameworks")

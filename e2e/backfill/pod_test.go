@@ -39,7 +39,7 @@ func newPod(s *scene) *pod {
 func (p *pod) startSidecar() {
 	env := []string{"OFFSET_SIDECAR_UPSTREAM=" + p.kafka.Addrs(), "OTEL_TRACES_EXPORTER=console"}
 	p.sidecar = p.command(env, "worker", "run", p.path,
-		"--state-dir", p.dir, "--listen", p.listen, "--http", p.metrics, "--final-wait", "5s")
+		"--state-dir", p.dir, "--listen", p.listen, "--http", p.metrics, "--trust-commits")
 	p.awaitPage("/startup", "")
 }
 
@@ -81,15 +81,6 @@ func TestPodFailsIfItsSidecarRestarts(t *testing.T) {
 	p.sidecar.Kill()
 	p.startSidecar()
 	p.expect(main, 1, "has restarted")
-}
-
-func TestPodFailsIfItsApplicationDiesInTheFinalWait(t *testing.T) {
-	t.Parallel()
-	p := newPod(simpleScene(t))
-	app, main := p.startApp("plain")
-	p.await(main, "waiting")
-	app.Kill()
-	p.expect(main, 1, "perhaps not processed")
 }
 
 func TestPodReportsAPermanentFailure(t *testing.T) {
