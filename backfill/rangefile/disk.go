@@ -16,7 +16,12 @@ import (
 const maxFileSize = 64 << 20
 
 // Read reads the range file at path. If there is none, the error matches [fs.ErrNotExist].
-func Read(path string) (File, error) {
+func Read(path string) (File, error) { return read(path, Parse) }
+
+// ReadPrinted is like Read, and also accepts the saved output of 'groups seek --save' in a container.
+func ReadPrinted(path string) (File, error) { return read(path, parsePrinted) }
+
+func read(path string, parse func(name string, content []byte) (File, error)) (File, error) {
 	in, err := os.Open(path)
 	if err != nil {
 		return File{}, err
@@ -30,7 +35,7 @@ func Read(path string) (File, error) {
 	if len(content) > maxFileSize {
 		return File{}, fmt.Errorf("%s is larger than %d MiB; %s", path, maxFileSize>>20, writeHint)
 	}
-	return Parse(path, content)
+	return parse(path, content)
 }
 
 // Widened returns what [Add] would write, and changes nothing.

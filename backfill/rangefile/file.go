@@ -4,12 +4,19 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // version is the version of the format.
 const version = 1
+
+// The starts of the notes that tell a backfill by key where a file comes from.
+const (
+	BacklogNote = "backlog of the group"
+	SeekNote    = "skipped by groups seek"
+)
 
 // File is the content of a range file. All ranges of a topic have the same topic id.
 type File struct {
@@ -18,6 +25,12 @@ type File struct {
 	Note   string
 	Ranges Ranges
 }
+
+// IsBacklog reports whether 'groups range --backlog' has written the file.
+func (f File) IsBacklog() bool { return strings.HasPrefix(f.Note, BacklogNote) }
+
+// IsFromSeek reports whether 'groups seek --save' has written the file.
+func (f File) IsFromSeek() bool { return strings.HasPrefix(f.Note, SeekNote) }
 
 // Widen returns f with the offsets of more added. It fails if more is for another group, or for a recreated topic.
 func (f File) Widen(more File) (File, error) {

@@ -103,6 +103,32 @@ func (rs Ranges) From(other Ranges) Ranges {
 	return rs.Intersect(tails)
 }
 
+// First returns the first n offsets of each partition.
+func (rs Ranges) First(n int64) (first Ranges) {
+	for _, pieces := range rs.ByPartition() {
+		left := n
+		for _, r := range pieces {
+			r.Stop = r.Start + min(left, r.Count())
+			left -= r.Count()
+			first = append(first, r)
+		}
+	}
+	return first.normalized()
+}
+
+// Without is like Subtract for ranges that name their topics without an id.
+func (rs Ranges) Without(named Ranges) Ranges {
+	ids := map[string]TopicID{}
+	for _, r := range rs {
+		ids[r.Topic] = r.TopicID
+	}
+	identified := slices.Clone(named)
+	for i := range identified {
+		identified[i].TopicID = ids[identified[i].Topic]
+	}
+	return rs.Subtract(identified)
+}
+
 // Intersect returns the offsets that are in both rs and other.
 func (rs Ranges) Intersect(other Ranges) Ranges { return rs.Subtract(rs.Subtract(other)) }
 
