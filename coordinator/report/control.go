@@ -184,20 +184,7 @@ func (r *Report) checkPauses(p *problems) {
 		return
 	}
 
-	var condition string
-	if r.maySkipSince(pauses[0].Since) {
-		condition = "a seek has moved the group during this pause, so if 'backfill --by-key' is to process what it " +
-			"skipped, wait until that has succeeded; "
-	}
-	add("%sto end the pause now, run '%s %s --execute'", condition, r.groupsCommand("resume"), phrase.ShellQuote(r.Group))
-}
-
-// maySkipSince reports whether a command after then may have moved the group forward.
-func (r *Report) maySkipSince(then time.Time) bool {
-	return slices.ContainsFunc(r.Events, func(e group.Event) bool {
-		movesForward := slices.ContainsFunc(e.Moves, func(m group.Move) bool { return m.To > m.From })
-		return e.At.After(then) && (movesForward || e.Action == group.ResetAction)
-	})
+	add("to end the pause now, run '%s %s --execute'", r.groupsCommand("resume"), phrase.ShellQuote(r.Group))
 }
 
 // removedSince returns the members that a pause or resume has removed after then.

@@ -62,7 +62,7 @@ func (r *Report) adviseBackfill(add adviceFunc) {
 	catchesUpSoon := catchUp > 0 && catchUp < minBackfillSeconds
 	if unread >= minBackfillRecords && !catchesUpSoon {
 		add("if the records' order does not matter, the group can read new ones first while extra workers " +
-			"backfill the rest; if each key must stay in order, pause the group and use 'backfill --by-key', " +
+			"backfill the rest; if each key must stay in order, stop the group and use 'backfill --by-key', " +
 			"which also spreads a hot partition: " + phrase.SeeHelp("backfill", "docs/guides/backfill.md"))
 	}
 }

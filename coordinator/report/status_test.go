@@ -67,7 +67,7 @@ orders-1 is probably a new partition: consumers discover it within metadata.max.
 The group is too slow: it is falling behind on 1 of 2 partitions. Its rates are not known yet. It is 12 minutes behind. More consumers could help, up to one for each partition. The group has 1 member and has been stable for 5 minutes.
 behind: records arrive in orders-0 faster than the group consumes them: it has 16,000 unread records, the oldest written 12 minutes ago
 add consumers (the group has 1 for 2 partitions), or process each record faster
-if the records' order does not matter, the group can read new ones first while extra workers backfill the rest; if each key must stay in order, pause the group and use 'backfill --by-key', which also spreads a hot partition: see 'offset-sidecar backfill --help' or docs/guides/backfill.md`},
+if the records' order does not matter, the group can read new ones first while extra workers backfill the rest; if each key must stay in order, stop the group and use 'backfill --by-key', which also spreads a hot partition: see 'offset-sidecar backfill --help' or docs/guides/backfill.md`},
 		"healthy": {1, []group.OffsetDescription{at(0, "moving", 50, 7, 1), at(1, "idle", 70, 0, 0)}, `
 The group is healthy. It has 1 member and has been stable for 5 minutes.
 moving: the group has 7 unread records`},

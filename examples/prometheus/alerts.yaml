@@ -121,7 +121,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Group {{ $labels.group }} has been paused, fully or in part, for over an hour.
-          do: "`offset-sidecar groups explain {{ $labels.group }}` shows who paused it. If it waits for `backfill --by-key`, that must succeed before the pause ends, or the group skips records."
+          do: "`offset-sidecar groups explain {{ $labels.group }}` shows who paused it."
 
       - alert: OffsetSidecarGroupDoesNotGetOn
         expr: offset_sidecar_group_status >= 5

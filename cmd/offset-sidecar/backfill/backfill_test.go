@@ -19,6 +19,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/groups"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
@@ -65,11 +66,13 @@ func program(out io.Writer, env []string) *subcommand.Program {
 		return daemon.Open(config, slog.New(slog.DiscardHandler))
 	}
 	return &subcommand.Program{
-		Subcommands: func(p *subcommand.Program) []*cli.Command { return []*cli.Command{Command(p), worker.Command(p, open)} },
-		Stdout:      out,
-		Stderr:      out,
-		Lookup:      os.LookupEnv,
-		Environ:     func() []string { return env },
+		Subcommands: func(p *subcommand.Program) []*cli.Command {
+			return []*cli.Command{Command(p), worker.Command(p, open), groups.Command(p)}
+		},
+		Stdout:  out,
+		Stderr:  out,
+		Lookup:  os.LookupEnv,
+		Environ: func() []string { return env },
 	}
 }
 
@@ -164,6 +167,13 @@ func TestBadCommandLines(t *testing.T) {
 		"--workers 0":                   {path, "--workers", "0"},
 		"--rate must not be negative":   {path, "--rate", "-1"},
 		"not a list of finished ranges": {path, "--done-file", path},
+		"--group needs --by-key":        {"--group", "billing"},
+		"replaces FILE":                 {path, "--group", "billing", "--by-key"},
+		"--group or a range FILE":       {"--by-key"},
+		"--topic needs --group":         {path, "--topic", "orders"},
+		"--assume-paused needs":         {path, "--assume-paused"},
+		"--first must be at least 1":    {path, "--first", "0"},
+		"TOPIC:PARTITION:OFFSET":        {path, "--leave-out", "orders:17"},
 	} {
 		expectRun(t, append([]string{"--upstream", addr}, args...), 2, want)
 	}

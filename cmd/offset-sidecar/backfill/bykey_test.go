@@ -5,11 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
@@ -20,7 +22,7 @@ import (
 )
 
 // keyedKafka adds the offsets from 20 on to startKafka's topic, with keys that repeat after so many. Group billing has no
-// members, and is at the end.
+// members, and is at the first of them.
 func keyedKafka(t *testing.T, records, keys int) (addr string, admin *kadm.Client) {
 	addr, admin = startKafka(t)
 	var all []*kgo.Record
@@ -30,7 +32,7 @@ func keyedKafka(t *testing.T, records, keys int) (addr string, admin *kadm.Clien
 	if err := cmdtest.Client(t, addr).ProduceSync(t.Context(), all...).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	moveBilling(t, admin, int64(20+records))
+	moveBilling(t, admin, 20)
 	return addr, admin
 }
 
@@ -61,131 +63,289 @@ func processed(out string) (offsets []int) {
 	return offsets
 }
 
-func TestBackfillByKeyKeepsOrderAcrossAGap(t *testing.T) {
+const plain = `exec "$0" application`
+
+// groupArgs is scriptArgs for the backlog of group billing.
+func groupArgs(addr, script string, flags ...string) []string {
+	return scriptArgs("--group=billing", addr, script, append(flags, "--by-key")...)
+}
+
+func expectOffset(t *testing.T, admin *kadm.Client, want int64) {
+	t.Helper()
+	offsets, err := admin.FetchOffsets(t.Context(), "billing")
+	if got := offsets["orders"][0].At; err != nil || got != want {
+		t.Errorf("the group is at offset %d (%v), want %d", got, err, want)
+	}
+}
+
+// expectProcessed checks that the applications have printed each offset of some ranges once, and no other.
+func expectProcessed(t *testing.T, out string, ranges rangefile.Ranges) {
+	t.Helper()
+	var want []int
+	for _, r := range ranges {
+		for offset := r.Start; offset < r.Stop; offset++ {
+			want = append(want, int(offset))
+		}
+	}
+	if got := slices.Sorted(slices.Values(processed(out))); !slices.Equal(got, want) {
+		t.Errorf("processed %v, want %v", got, ranges)
+	}
+}
+
+// background is a launcher that is still running.
+type background struct {
+	*testing.T
+	out  syncbuf.Buffer
+	code chan int
+}
+
+func startLauncher(t *testing.T, args []string) *background {
+	b := &background{T: t, code: make(chan int, 1)}
+	go func() { b.code <- program(&b.out, nil).Run(append([]string{"offset-sidecar", "backfill"}, args...)) }()
+	return b
+}
+
+func (b *background) await(text string) {
+	b.Helper()
+	wait.NoError(b, func() error {
+		if out := b.out.String(); !strings.Contains(out, text) {
+			return fmt.Errorf("no %q in:\n%s", text, out)
+		}
+		return nil
+	})
+}
+
+func (b *background) expect(wantCode int, wants ...string) string {
+	b.Helper()
+	if code := <-b.code; code != wantCode {
+		b.Fatalf("exit code %d, want %d:\n%s", code, wantCode, b.out.String())
+	}
+	for _, want := range wants {
+		b.await(want)
+	}
+	return b.out.String()
+}
+
+// joinBilling starts a member that commits nothing, and returns the function that stops it.
+func joinBilling(t *testing.T, addr string) (leave func()) {
+	member := cmdtest.Client(t, addr, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
+	member.PollRecords(t.Context(), 1)
+	return member.LeaveGroup
+}
+
+func TestBacklogIsProcessedInKeyOrderAndTheGroupMovesLast(t *testing.T) {
 	const keys = 7
-	addr, _ := keyedKafka(t, 40, keys)
-	path := writeRanges(t, orders(20, 30, 35, 60))
-	args := scriptArgs(path, addr, `exec "$0" application`, "--by-key", "--workers", "2")
-	out := expectRun(t, args, 0, "Done: 35 offsets", "delivered in order", "leaves out orders-0 offsets 30 to 34",
+	addr, admin := keyedKafka(t, 40, keys)
+	args := groupArgs(addr, plain, "--workers", "2")
+	out := expectRun(t, args, 0, "Done: 40 offsets", "delivered in order", "Moved group billing past orders-0 offsets 20 to 59",
 		"start the consumers of group billing")
+	expectProcessed(t, out, orders(20, 60))
+	expectOffset(t, admin, 60)
 
 	newest := map[int]int{}
 	for _, offset := range processed(out) {
-		if offset <= newest[offset%keys] || (offset >= 30 && offset < 35) {
-			t.Errorf("offset %d is out of order, or not in the file", offset)
+		if offset <= newest[offset%keys] {
+			t.Errorf("offset %d is out of order", offset)
 		}
 		newest[offset%keys] = offset
 	}
-	if got := len(processed(out)); got != 35 {
-		t.Errorf("%d records were processed, want 35", got)
-	}
-	expectRun(t, args, 0, "no records left", "If that run was not by key", "start the consumers")
+	expectProcessed(t, expectRun(t, args, 0, "no records left", "start the consumers"), nil)
 }
 
-func TestPlanByKeySaysWhatItGainsAndCosts(t *testing.T) {
+func TestFileIsUsedFromTheGroupsOffsetAndKeepsItsGaps(t *testing.T) {
+	addr, admin := keyedKafka(t, 40, 7)
+	path := writeRanges(t, orders(10, 30, 35, 50))
+	out := expectRun(t, scriptArgs(path, addr, plain, "--by-key"), 0, "leaves out orders-0 offsets 30 to 34")
+	expectProcessed(t, out, orders(20, 30, 35, 50))
+	expectOffset(t, admin, 50)
+	if _, err := os.Stat(path + ".done"); err == nil {
+		t.Error("a backfill by key has written a list of finished ranges")
+	}
+}
+
+func TestRehearsalAndLeftOutRecordsByKey(t *testing.T) {
+	addr, admin := keyedKafka(t, 10, 3)
+	out := expectRun(t, groupArgs(addr, plain, "--first", "3", "--leave-out", "orders:0:20"), 0, "only a rehearsal", "stale value")
+	expectProcessed(t, out, orders(21, 23))
+	expectOffset(t, admin, 23)
+
+	expectProcessed(t, expectRun(t, groupArgs(addr, plain, "--leave-out", "orders:0:28-29"), 0), orders(23, 28))
+	expectOffset(t, admin, 30)
+}
+
+func TestPlanByKeySaysWhatItGainsAndCostsAlsoForARunningGroup(t *testing.T) {
 	for keys, wants := range map[int][]string{
-		2000: {"sample of 2,000 of the records", "Speed-up: at most 3.", "backlog 4 times", "in silence", "has no members"},
+		2000: {"sample of 2,000 of the records", "Speed-up: at most 3.", "backlog 4 times", "in silence", "must drain"},
 		1:    {"busiest part has 100%", "at most 1.0 times", "leave out --by-key"},
 	} {
 		addr, _ := keyedKafka(t, 2000, keys)
-		args := []string{writeRanges(t, orders(20, 2020)), "--upstream", addr, "--by-key", "--workers", "4", "--allow-listener"}
-		cmdtest.AssertLacks(t, expectRun(t, args, 0, append(wants, "add --execute")...), "Order is given up")
+		joinBilling(t, addr)
+		args := []string{"--group", "billing", "--upstream", addr, "--by-key", "--workers", "4", "--allow-listener"}
+		out := expectRun(t, args, 0, append(wants, "has members", "add --execute")...)
+		cmdtest.AssertLacks(t, out, "Order is given up")
+		cmdtest.AssertLacks(t, out, "refused")
 	}
 }
 
-func TestOnlyAssumePausedOverrulesTheCheckOfProduction(t *testing.T) {
+func TestNoFlagAcceptsMembersWithoutAPause(t *testing.T) {
 	addr, admin := keyedKafka(t, 10, 3)
+	leave := joinBilling(t, addr)
+	out := expectRun(t, groupArgs(addr, plain, "--force", "--assume-paused", "--wait", "0s"), 1, "has members", "Stop its consumers")
+	expectProcessed(t, out, nil)
+
+	launcher := startLauncher(t, groupArgs(addr, plain))
+	launcher.await("Waiting up to 2m")
+	leave()
 	moveBilling(t, admin, 20)
-	path := writeRanges(t, orders(20, 30))
-	const script = `exec "$0" application`
-
-	out := expectRun(t, scriptArgs(path, addr, script, "--by-key", "--force"), 1,
-		"is at offset 20 of orders-0", "stops at 30", "--assume-paused")
-	cmdtest.AssertLacks(t, out, "got 2")
-	cmdtest.AssertLacks(t, out, "groups resume")
-
-	out = expectRun(t, scriptArgs(path, addr, script, "--by-key", "--assume-paused"), 0, "Overruled", "Nothing has checked")
-	cmdtest.AssertLacks(t, out, "were delivered in order")
-	expectRun(t, []string{path, "--upstream", addr, "--assume-paused"}, 2, "needs --by-key")
+	expectProcessed(t, launcher.expect(0), orders(20, 30))
 }
 
-func TestFailureByKeyOffersTheSeekBackAndRecordsOnlyWhatAllPartsHaveDone(t *testing.T) {
-	addr, _ := keyedKafka(t, 20, 5)
-	path := writeRanges(t, orders(20, 40))
-	flags := []string{"--by-key", "--workers", "2", "--retries", "0"}
-	script := `[ $OFFSET_SIDECAR_WORKER = 0 ] && exec "$0" application`
-
-	expectRun(t, scriptArgs(path, addr, script, flags...), 1, "Part 0 is done", "Not done: 1 of 2 parts, with 20 offsets",
-		"Either repeat this command", "groups seek billing --topic orders:0 --to 20 --bootstrap "+addr+" --execute")
-	if _, err := os.Stat(path + ".done"); err == nil {
-		t.Error("offsets were recorded as done")
+func TestNoCopyStartsBeforeTheGroupHasBeenStoppedForTheFinalWait(t *testing.T) {
+	addr, admin := keyedKafka(t, 10, 3)
+	const finalWait = 2 * time.Second
+	started := filepath.Join(t.TempDir(), "started")
+	began := time.Now()
+	launcher := startLauncher(t, groupArgs(addr, ": >"+started+"; "+plain, "--final-wait", finalWait.String(), "--trust-commits"))
+	wait.NoError(t, func() error {
+		_, err := os.Stat(started)
+		return err
+	})
+	if waited := time.Since(began); waited < finalWait {
+		t.Errorf("a copy has started after %v", waited)
 	}
+	launcher.expect(0)
+
+	moveBilling(t, admin, 20)
+	launcher = startLauncher(t, groupArgs(addr, plain, "--final-wait", "1h"))
+	launcher.await("Waiting for --final-wait")
+	moveBilling(t, admin, 21)
+	expectProcessed(t, launcher.expect(1, "is at offset 21", "No copy was started"), nil)
 }
 
-func TestBackfillByKeyRepeatsWhatFollowsAnUnfinishedOffset(t *testing.T) {
+func TestFailureByKeyLeavesTheGroupAtWhatSomePartHasLeft(t *testing.T) {
 	addr, admin := keyedKafka(t, 20, 5)
-	topics, err := admin.ListTopics(t.Context(), "orders")
-	if err != nil {
+	script := `[ $OFFSET_SIDECAR_WORKER = 0 ] && ` + plain
+	out := expectRun(t, groupArgs(addr, script, "--workers", "2", "--retries", "0"), 1,
+		"Part 0 is done", "Not done: 1 of 2 parts, with 20 offsets", "was not moved", "neither skips a record")
+	cmdtest.AssertLacks(t, out, "groups seek")
+	expectOffset(t, admin, 20)
+}
+
+func TestOnlyTheStartThatAllPartsHaveFinishedCounts(t *testing.T) {
+	b := &backlog{spans: orders(20, 60), ranges: orders(21, 60)}
+	for _, test := range []struct {
+		parts []rangefile.Ranges
+		want  rangefile.Ranges
+	}{
+		{[]rangefile.Ranges{nil, orders(21, 60)}, nil},
+		{[]rangefile.Ranges{orders(40, 60), orders(30, 35, 50, 60)}, orders(20, 30)},
+		{[]rangefile.Ranges{nil, nil}, orders(20, 60)},
+	} {
+		if got := (&plan{backlog: b, parts: test.parts}).finishedSpans(); !slices.Equal(got, test.want) {
+			t.Errorf("with %v left: got %v, want %v", test.parts, got, test.want)
+		}
+	}
+}
+
+func TestGroupThatMovesMeanwhileHasItsCopiesKilled(t *testing.T) {
+	for offset, wantsSeek := range map[int64]bool{25: true, 10: false} {
+		addr, admin := keyedKafka(t, 20, 5)
+		launcher := startLauncher(t, groupArgs(addr, `trap "echo drained" TERM; echo ready; /bin/sleep 600 & wait`))
+		launcher.await("ready")
+		moveBilling(t, admin, offset)
+
+		out := launcher.expect(1, "the copies were killed", "was not moved")
+		cmdtest.AssertLacks(t, out, "drained")
+		if strings.Contains(out, "groups seek billing --topic orders:0 --to 20 --bootstrap "+addr) != wantsSeek {
+			t.Errorf("at offset %d, want a seek back: %v:\n%s", offset, wantsSeek, out)
+		}
+		expectOffset(t, admin, offset)
+	}
+}
+
+func deleteUpTo(t *testing.T, admin *kadm.Client, offset int64) {
+	var upTo kadm.Offsets
+	upTo.AddOffset("orders", 0, offset, -1)
+	if _, err := admin.DeleteRecords(t.Context(), upTo); err != nil {
 		t.Fatal(err)
 	}
-	done := orders(20, 25, 30, 40)
-	for i := range done {
-		done[i].TopicID = rangefile.TopicID(topics["orders"].ID)
-	}
-	path := writeRanges(t, orders(20, 40))
-	if err := rangefile.Write(path+".done", rangefile.File{Group: "billing", Note: rangefile.DoneNote, Ranges: done}); err != nil {
+}
+
+// The first part has read the offsets before they were deleted, and the second has not.
+func TestOffsetsThatExpireBetweenTwoPartsAreNotFinished(t *testing.T) {
+	addr, admin := keyedKafka(t, 20, 5)
+	release := filepath.Join(t.TempDir(), "release")
+	script := fmt.Sprintf(`[ $OFFSET_SIDECAR_WORKER = 0 ] || until [ -e %s ]; do /bin/sleep 0.1; done; %s`, release, plain)
+	launcher := startLauncher(t, groupArgs(addr, script, "--workers", "2"))
+	launcher.await("Part 0 is done")
+	deleteUpTo(t, admin, 30)
+	if err := os.WriteFile(release, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	launcher.expect(1, "--leave-out=orders:0:20-29")
+	expectOffset(t, admin, 20)
 
-	out := expectRun(t, scriptArgs(path, addr, `exec "$0" application`, "--by-key"), 0, "earlier run: 5 of 20", "Done: 15 offsets")
-	if got := processed(out); len(got) != 15 || got[0] != 25 {
-		t.Errorf("got %v, want the offsets from 25 on", got)
+	expectRun(t, groupArgs(addr, plain), 1, "have expired", "--leave-out=orders:0:20-29")
+	expectProcessed(t, expectRun(t, groupArgs(addr, plain, "--leave-out=orders:0:20-29"), 0), orders(30, 40))
+	expectOffset(t, admin, 40)
+}
+
+func TestPartitionWithoutAnOffsetIsRefusedUnlessOthersAreSelected(t *testing.T) {
+	addr, admin := keyedKafka(t, 5, 5)
+	if _, err := admin.CreatePartitions(t.Context(), 1, "orders"); err != nil {
+		t.Fatal(err)
 	}
+	expectRun(t, groupArgs(addr, plain), 1, "no offset in orders-1", "seek billing --topic orders:1 --to earliest")
+	expectRun(t, groupArgs(addr, plain, "--topic", "orders:2"), 1, "no partition 2")
+	expectRun(t, groupArgs(addr, plain, "--group", "biling"), 1, "biling has no offsets")
+	expectProcessed(t, expectRun(t, groupArgs(addr, plain, "--topic", "orders:0"), 0), orders(20, 25))
 }
 
-// A new 'seek --save' would leave the file's offsets behind.
-func TestRefusalOfAGroupThatIsPastTheFileOffersTheSeekBack(t *testing.T) {
-	addr, _ := keyedKafka(t, 20, 3)
-	args := []string{writeRanges(t, orders(22, 30)), "--upstream", addr, "--by-key", "--allow-listener"}
-	out := expectRun(t, args, 0, "is at offset 40 of orders-0", "groups seek billing --topic orders:0 --to 22 --bootstrap")
-	cmdtest.AssertLacks(t, out, "--save")
+// The file also has an earlier incident, and production has processed the offsets between the two.
+func TestFileFromASeekIsRefusedWithTheSeekThatMakesItUsable(t *testing.T) {
+	addr, admin := keyedKafka(t, 20, 3)
+	moveBilling(t, admin, 40)
+	file := rangefile.File{Group: "billing", Note: rangefile.SeekNote, Ranges: orders(22, 25, 30, 40)}
+	args := scriptArgs(cmdtest.File(t, "gap.json", string(file.Encode())), addr, plain, "--by-key", "--assume-paused")
+	expectProcessed(t, expectRun(t, args, 1, "would skip them", "groups seek billing --topic orders:0 --to 22 --bootstrap"), nil)
+
+	moveBilling(t, admin, 21)
+	cmdtest.AssertLacks(t, expectRun(t, args, 1, "is at offset 21", "--group billing"), "groups seek")
+
+	moveBilling(t, admin, 22)
+	expectProcessed(t, expectRun(t, args, 0), orders(22, 40))
 }
 
-func TestEmptyFileByKeySaysNothingAboutTheGroup(t *testing.T) {
-	addr, _ := startKafka(t)
-	out := expectRun(t, scriptArgs(writeRanges(t, nil), addr, ":", "--by-key"), 0, "no records left")
-	cmdtest.AssertLacks(t, out, "resume")
-}
-
-// The first application is the last process to have the lock, as after its launcher was killed.
+// The first application's child is the last process to have the lock, as after its launcher was killed.
 func TestLauncherByKeyWaitsForTheApplicationsOfTheLastOne(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux lets children inherit the lock")
+	}
 	addr, _ := keyedKafka(t, 5, 5)
-	path := writeRanges(t, orders(20, 25))
-	lock := path + ".done.lock"
 	release := filepath.Join(t.TempDir(), "release")
 	if err := syscall.Mkfifo(release, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	script := fmt.Sprintf(`ln %[1]s %[1]s.kept; set -m; cat %[2]s >/dev/null 2>&1 & exit 1`, lock, release)
-	args := scriptArgs(path, addr, script, "--by-key", "--retries", "0")
+	args := groupArgs(addr, fmt.Sprintf(`set -m; cat %s >/dev/null 2>&1 & exit 1`, release), "--retries", "0")
 	args[slices.Index(args, "/bin/sh")] = "/bin/bash"
 	expectRun(t, args, 1, "before it joined")
-	if err := os.Rename(lock+".kept", lock); err != nil {
-		t.Fatal(err)
-	}
 
-	var out syncbuf.Buffer
-	code := make(chan int)
-	go func() {
-		args := scriptArgs(path, addr, `exec "$0" application`, "--by-key")
-		code <- program(&out, nil).Run(append([]string{"offset-sidecar", "backfill"}, args...))
-	}()
-	wait.For(t, "the second launcher waits", func() bool { return strings.Contains(out.String(), "Waiting up to") })
-	cmdtest.AssertLacks(t, out.String(), "Backfill of group")
+	launcher := startLauncher(t, groupArgs(addr, plain))
+	launcher.await("another backfill by key")
+	cmdtest.AssertLacks(t, launcher.out.String(), "Backfill of group")
 	if err := os.WriteFile(release, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := <-code; got != 0 {
-		t.Errorf("exit code %d:\n%s", got, out.String())
+	launcher.expect(0)
+}
+
+func TestBackfillsOfOtherPartitionsDoNotWaitForEachOther(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	for partition := range int32(2) {
+		lock, err := lockPartitions("billing", rangefile.Ranges{{Topic: "orders", Partition: partition}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer lock.Close()
 	}
 }

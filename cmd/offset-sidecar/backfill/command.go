@@ -6,11 +6,15 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
@@ -23,13 +27,21 @@ const maxParts = 10_000
 // Command returns the 'backfill' subcommand.
 func Command(p *subcommand.Program) *cli.Command {
 	flags := []cli.Flag{
+		&cli.StringFlag{Name: "group", Usage: "with --by-key, process the backlog of `GROUP` instead of a FILE"},
+		remote.TopicFlag("with --group, process only", "the whole group"),
+		&cli.Int64Flag{
+			Name: "first", DefaultText: "all", Usage: "process only the first `N` offsets of each partition, as a rehearsal",
+		},
+		&cli.DurationFlag{
+			Name: "wait", Value: 2 * time.Minute, Usage: "with --by-key, wait up to `TIME` for the group's consumers to stop",
+		},
 		&cli.IntFlag{Name: "workers", Value: 1, Usage: "run `N` copies of the command at a time"},
 		&cli.IntFlag{
 			Name: "parts", DefaultText: "--workers",
 			Usage: "split the work into `N` parts, each with a slice of every partition, or with some keys; a crash repeats a part",
 		},
 		&cli.IntFlag{Name: "retries", Value: 3, Usage: "repeat a failed part up to `N` times"},
-		&cli.StringFlag{Name: "done-file", DefaultText: "FILE.done", Usage: "`PATH` of the list of finished ranges"},
+		&cli.StringFlag{Name: "done-file", DefaultText: "FILE.done", Usage: "`PATH` of the list of finished ranges, without --by-key"},
 		&cli.StringFlag{
 			Name:  "output-dir",
 			Usage: "append each worker's output to `DIR`/worker-N.log, instead of printing it with a prefix",
@@ -39,37 +51,42 @@ func Command(p *subcommand.Program) *cli.Command {
 			Usage: "run even if something listens on a sidecar's default address, where a copy could join production",
 		},
 	}
-	c := p.NewCommand("backfill FILE -- COMMAND…",
-		"process the records of a range file with extra copies of an application, beside its running group",
-		run, flags, tuning.Flags, subcommand.ExecuteFlag, subcommand.Flags("run", worker.SharedSettings...))
+	c := p.NewCommand("backfill [FILE] -- COMMAND…",
+		"process a group's backlog, or the records of a range file, with extra copies of an application",
+		run, flags, production.AddressFlags, tuning.Flags, subcommand.ExecuteFlag,
+		subcommand.Flags("run", worker.SharedSettings...))
 	c.Description = "'groups range' and 'groups seek --save' write range files. Each copy of COMMAND gets the address of a\n" +
 		"private sidecar in KAFKA_BOOTSTRAP_SERVERS, and its number, from 0, in " + workerVariable + ".\n" +
-		"With --execute, exit code 0 means that every record of the file was delivered and committed, and that\n" +
-		"the application then ended cleanly. With --by-key, it also means that each key's records were delivered in\n" +
-		"order while the group stood still."
+		"With --execute, exit code 0 means that every record was delivered and committed, and that the application\n" +
+		"then ended cleanly. With --by-key, it also means that each key's records were delivered in order while the\n" +
+		"group was stopped. The group is then moved past them."
 	return c
 }
 
 // request is the command line.
 type request struct {
-	path          string
+	path          string // "" with --group
 	donePath      string
 	outputDir     string
 	allowListener bool
 	command       []string
+	selected      []group.Target
+	first         int64 // 0 for all
+	wait          time.Duration
 	workers       int
 	parts         int
 	retries       int
 	options       tuning.Options
 	config        *settings.Config
-	lock          *os.File // of the ledger, while the request is executed
+	lock          *os.File // of the ledger or, by key, of the partitions, while the request is executed
 }
 
 func parseRequest(c *subcommand.Invocation) (r *request, err error) {
 	r = &request{workers: c.Int("workers"), parts: cmp.Or(c.Int("parts"), c.Int("workers")), retries: c.Int("retries")}
-	if r.path, r.command, err = worker.SplitArgs(c); err != nil {
+	if err := r.parseSource(c); err != nil {
 		return nil, err
 	}
+	r.wait = c.Duration("wait")
 	r.donePath = cmp.Or(c.String("done-file"), rangefile.DonePath(r.path))
 	r.outputDir = c.String("output-dir")
 	r.allowListener = c.Bool("allow-listener") || c.Bool("force")
@@ -96,16 +113,55 @@ func parseRequest(c *subcommand.Invocation) (r *request, err error) {
 	return r, err
 }
 
+// parseSource reads the arguments, and the flags that select the offsets.
+func (r *request) parseSource(c *subcommand.Invocation) (err error) {
+	for _, need := range [][2]string{
+		{"group", "by-key"}, {"bootstrap", "by-key"}, {"wait", "by-key"}, {"topic", "group"}, {"command-config", "bootstrap"},
+	} {
+		if c.IsSet(need[0]) && !c.IsSet(need[1]) {
+			return c.UsageError(fmt.Sprintf("--%s needs --%s", need[0], need[1]))
+		}
+	}
+	r.first = c.Int64("first")
+	if c.IsSet("first") && r.first < 1 {
+		return c.UsageError("--first must be at least 1")
+	}
+	if r.selected, err = remote.SelectedTopics(c); err != nil {
+		return err
+	}
+
+	var paths []string
+	if paths, r.command, err = worker.SplitCommand(c); err != nil {
+		return err
+	}
+	switch {
+	case c.String("group") != "" && c.Bool("by-key") && len(paths) == 0:
+		return nil
+	case c.IsSet("group"):
+		return c.UsageError("--group needs a name and --by-key, and replaces FILE; put the application's command after --")
+	case len(paths) == 0 && c.Bool("by-key"):
+		return c.UsageError("--group or a range FILE is missing")
+	}
+	r.path, _, err = worker.SplitArgs(c)
+	return err
+}
+
 func run(c *subcommand.Invocation) error {
 	r, err := parseRequest(c)
 	if err != nil {
 		return err
 	}
-	file, err := rangefile.Read(r.path)
-	if err != nil {
-		return exit.UsageError(err)
+	if r.path == "" {
+		return runByKey(c, r, rangefile.File{Group: c.String("group")})
 	}
-	if c.Bool("execute") {
+
+	file, err := rangefile.Read(r.path)
+	switch {
+	case err != nil:
+		return exit.UsageError(err)
+	case r.options.ByKey:
+		return runByKey(c, r, file)
+	case c.Bool("execute"):
 		return execute(c, r, file)
 	}
 
@@ -113,31 +169,44 @@ func run(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
+	return p.printDryRun(c)
+}
+
+func (p *plan) printDryRun(c *subcommand.Invocation) error {
 	p.print(c.Stdout)
+	if b := p.backlog; b != nil {
+		if err := p.conditionFor(b).CheckStopped(b.state); err != nil {
+			phrase.Fprintf(c.Stdout, "At present, %v. %s. --execute waits up to %v for that, and then reads the offsets again.\n",
+				err, b.state.HowToStop(), p.wait)
+		}
+	}
 	for _, objection := range p.objections {
 		fmt.Fprintf(c.Stdout, "--execute would be refused: %v.\n", objection)
 	}
-	if slices.Contains(r.command, "--execute") {
+	if slices.Contains(p.command, "--execute") {
 		fmt.Fprintln(c.Stdout, "--execute after -- is an argument of the application; put it before --.")
 	}
 	fmt.Fprintln(c.Stdout, subcommand.DryRunNotice(len(p.parts) > 0 && len(p.objections) == 0))
 	return p.missing.err()
 }
 
-// execute processes the file, and then whatever 'groups seek --save' has added to it in the meantime.
+const firstNotice = "That was only a rehearsal. To process the rest, repeat the command without --first."
+
+// execute processes the file by offset, and then whatever 'groups seek --save' has added to it in the meantime.
 func execute(c *subcommand.Invocation, r *request, file rangefile.File) error {
-	if err := r.lockLedger(c.Stderr); err != nil {
+	if err := r.lockLedger(); err != nil {
 		return err
 	}
 	defer r.unlockLedger()
 
 	for {
 		p, err := planAndLaunch(c, r, file)
-		if err != nil && r.options.ByKey {
-			return withChoices(err, p)
-		}
 		if err != nil {
 			return err
+		}
+		if p.isCut {
+			fmt.Fprintln(c.Stdout, firstNotice)
+			return nil
 		}
 
 		current, err := rangefile.Read(r.path)
@@ -148,7 +217,6 @@ func execute(c *subcommand.Invocation, r *request, file rangefile.File) error {
 			return fmt.Errorf("all parts are done, but %s is now for group %s", r.path, phrase.Group(current.Group))
 		}
 		if len(current.Ranges.Subtract(file.Ranges)) == 0 {
-			p.printResume(c.Stdout)
 			return nil
 		}
 		fmt.Fprintf(c.Stdout, "\n%s has grown in the meantime.\n", r.path)
@@ -156,7 +224,6 @@ func execute(c *subcommand.Invocation, r *request, file rangefile.File) error {
 	}
 }
 
-// planAndLaunch returns its plan also with an error, unless it could not make one.
 func planAndLaunch(c *subcommand.Invocation, r *request, file rangefile.File) (*plan, error) {
 	ctx, stop := c.Interruptible()
 	defer stop()
@@ -168,11 +235,6 @@ func planAndLaunch(c *subcommand.Invocation, r *request, file rangefile.File) (*
 
 	if len(p.parts) == 0 || len(p.objections) > 0 {
 		return p, errors.Join(append(p.objections, p.missing.err())...)
-	}
-	if r.options.ByKey {
-		if err := p.holdProduction(ctx, c.Stderr); err != nil {
-			return p, err
-		}
 	}
 	return p, launch(ctx, c, p)
 }

@@ -6,43 +6,58 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 )
 
 // minGain is the speed-up below which a split by key is not worth its traffic.
 const minGain = 1.5
 
-// splitByKey gives every part all that remains, samples it, and checks production.
-func (p *plan) splitByKey(ctx context.Context, k *remote.Kafka) error {
-	// Whatever follows an unfinished offset is processed again, or it would come before an older record.
-	p.remaining = p.file.From(p.remaining)
-	p.ledger.done = p.ledger.done.Subtract(p.remaining)
-	p.parts = slices.Repeat([]rangefile.Ranges{p.remaining}, p.request.parts)
+// makeKeyPlan plans a split by key, in which every part has all ranges.
+func makeKeyPlan(ctx context.Context, r *request, b *backlog) (p *plan, err error) {
+	p = &plan{request: r, group: b.client.Group, backlog: b}
+	if len(b.spans) == 0 {
+		return p, nil
+	}
 
-	var err error
+	k, err := preflight.Connect(ctx, r.config)
+	if err != nil {
+		return nil, err
+	}
+	defer k.Close()
+	if p.file, err = preflight.Identify(ctx, k, b.spans); err != nil {
+		return nil, err
+	}
+	b.ranges = p.file.Without(b.spans.Subtract(b.ranges))
+	b.spans = p.file
+	p.remaining = b.ranges
+	if len(p.remaining) == 0 {
+		return p, nil
+	}
+
+	// The group cannot move past offsets that nobody has processed, unless the operator names them.
+	err = preflight.CheckOffsets(ctx, k, p.remaining)
+	if failure, isFailure := errors.AsType[*part.Failure](err); isFailure && len(failure.Missing) > 0 {
+		return nil, errors.New(tuning.DescribeExpired(failure.Missing))
+	} else if err != nil {
+		return nil, err
+	}
+
+	p.parts = slices.Repeat([]rangefile.Ranges{p.remaining}, r.parts)
 	p.sample, err = sampleKeys(ctx, k, p.remaining, len(p.parts))
 	p.object(err, false)
 
-	p.production, err = preflight.CheckProduction(ctx, k, p.remainingFile())
-	if _, isFailure := errors.AsType[*part.Failure](err); !isFailure {
-		return err
+	// The listener is then usually the group's own sidecar, in which a copy would show, or get no partitions.
+	if !b.client.MayBeSidecar && len(b.state.Pauses) == 0 && len(b.state.Claims) == 0 {
+		p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
 	}
-	if !p.options.AssumePaused {
-		err = fmt.Errorf("%w.\n%s", err, p.adviseOnRefusal())
-	}
-	p.object(err, p.options.AssumePaused)
-	return nil
-}
-
-// remainingFile returns the ranges at whose end production must stand still. A partition that is finished does not count.
-func (p *plan) remainingFile() rangefile.File {
-	return rangefile.File{Group: p.group, Ranges: p.remaining}
+	return p, p.checkTopicsAndSystem(ctx, k)
 }
 
 // printKeySplit prints what a split by key gains and costs.
@@ -86,18 +101,18 @@ func times(n int) string {
 // describeOrder returns the conditions of the order that a backfill by key keeps.
 func (p *plan) describeOrder() string {
 	text := "Each key's records in a partition are delivered in order, and a failure repeats some, in order.\n"
-	switch p.production.Stillness {
-	case preflight.Paused:
-		text += "The group is paused, and must stay so. Kafka cannot show that its members have revoked their " +
-			"partitions, so 'groups pause' must have succeeded.\n"
-	case preflight.Stopped:
-		text += "The group has no members, and must not get any until this has succeeded.\n"
-	}
+	text += "The group must stay stopped. It moves only past what every part has finished, so starting it skips nothing.\n"
 	if p.options.AssumePaused {
-		text += "With --assume-paused, nothing checks that production stands still.\n"
-	}
-	if gaps := tuning.DescribeGaps(p.file); gaps != "" {
-		text += gaps + "\n"
+		text += "With --assume-paused, nothing checks that paused consumers have finished the records that they had fetched.\n"
 	}
 	return text + tuning.KeyCautions
+}
+
+// describeResult returns what a backfill by key that is done promises, on top of any other.
+func (p *plan) describeResult() string {
+	text := "Each key's records were delivered in order, while the group was stopped."
+	if p.backlog.state.HasMembers() {
+		text = "Each key's records were delivered in order, if production had finished its own before, as --assume-paused says."
+	}
+	return strings.TrimSpace(text + " " + tuning.DescribeGaps(p.backlog.spans, p.backlog.ranges))
 }

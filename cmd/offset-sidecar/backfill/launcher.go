@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
@@ -40,8 +41,9 @@ type launcher struct {
 	dir          string // temporary
 	output       output
 	exits        chan *process
-	strays       chan error // a copy has joined production
-	stopWatching func()     // ends the search for that
+	strays       chan error         // a copy has joined production
+	stopWatching func()             // ends the search for that
+	breaches     chan *part.Failure // by key, production has not stayed stopped
 
 	queue    []queuedPart
 	running  map[int]*process        // by worker number
@@ -70,7 +72,8 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 
 	l := &launcher{
 		plan: p, invocation: c, dir: dir, exits: make(chan *process), strays: make(chan error, 1),
-		running: map[int]*process{}, failures: map[int][]*part.Failure{}, warned: map[string]bool{},
+		breaches: make(chan *part.Failure, 1),
+		running:  map[int]*process{}, failures: map[int][]*part.Failure{}, warned: map[string]bool{},
 	}
 	if err := rangefile.Write(l.rangesPath(), rangefile.File{Group: p.group, Ranges: p.file}); err != nil {
 		return err
@@ -86,18 +89,39 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 		l.logf("Warning: only --join-timeout will stop a copy that joins production's group: %v.", err)
 	}
 
+	if p.options.ByKey {
+		defer l.watchBacklog(ctx)()
+	}
+
 	began := time.Now()
 	l.loop(ctx)
+	if isUnordered(l.problem) {
+		return l.problem
+	}
 	if err := errors.Join(l.missing.err(), l.unfinished()); err != nil {
 		return err
 	}
-	result := p.describeLimit()
+	result := p.options.DescribeLimit()
 	if p.options.ByKey {
 		result = p.describeResult() + " " + result
 	}
 	fmt.Fprintf(c.Stdout, "Done: %s delivered and committed in %s. %s\n",
 		offsets(l.doneOffsets/l.passes()), phrase.Duration(time.Since(began)), result)
 	return nil
+}
+
+// watchBacklog sends to l.breaches if production starts or its offsets change. Only stop ends that, because the copies
+// outlast an interruption.
+func (l *launcher) watchBacklog(ctx context.Context) (stop func()) {
+	ctx, stop = context.WithCancel(context.WithoutCancel(ctx))
+	client := l.backlog.client
+	condition := l.conditionFor(l.backlog)
+	go func() {
+		if breach := client.AwaitBreach(ctx, condition); breach != nil {
+			l.breaches <- breach
+		}
+	}()
+	return stop
 }
 
 // passes returns how many parts have each offset.
@@ -120,12 +144,11 @@ func (l *launcher) unfinished() error {
 		return nil
 	}
 	left := slices.Concat(l.parts...).Count()
-	next := "continues with those"
+	err := fmt.Errorf("%w\nNot done: %d of %s, with %s", l.problem, count, phrase.Quantity(len(l.parts), "part"), offsets(left))
 	if l.options.ByKey {
-		next = "processes those offsets for all keys"
+		return err
 	}
-	return fmt.Errorf("%w\nNot done: %d of %s, with %s. The next run %s",
-		l.problem, count, phrase.Quantity(len(l.parts), "part"), offsets(left), next)
+	return fmt.Errorf("%w. The next run continues with those", err)
 }
 
 // rangesPath returns the workers' copy of the range file. Unlike the user's, it does not change.
@@ -153,10 +176,16 @@ func (l *launcher) loop(ctx context.Context) {
 		case now := <-progress:
 			l.logf("%s", l.describeProgress(now))
 		case err := <-l.strays:
-			l.problem = err
-			l.stopWorkers()
+			if l.options.ByKey {
+				l.abort(part.Failuref(part.Unordered, "%v", err))
+			} else {
+				l.problem = err
+				l.stopWorkers()
+			}
+		case breach := <-l.breaches:
+			l.abort(breach)
 		case <-ctx.Done():
-			l.halt(errors.New("interrupted"))
+			l.halt(errInterrupted)
 			l.stopWorkers()
 		}
 	}
@@ -188,6 +217,23 @@ func (l *launcher) startWorkers() {
 func (l *launcher) halt(problem error) {
 	l.problem = cmp.Or(l.problem, problem)
 	l.isHalted = true
+}
+
+// abort kills the copies, because production is running. An orderly stop would let them overwrite more of its work.
+func (l *launcher) abort(breach *part.Failure) {
+	l.isHalted = true
+	for _, p := range l.running {
+		p.kill()
+	}
+	if isUnordered(l.problem) {
+		return
+	}
+
+	l.problem = fmt.Errorf("%w, so the copies were killed", breach)
+	if l.joinedAt.IsZero() {
+		l.problem = fmt.Errorf("%w. Unless production has started, that member is the first copy: "+
+			"make it take its brokers from KAFKA_BOOTSTRAP_SERVERS", l.problem)
+	}
 }
 
 // refresh reads a worker's status, and prints what is new in it.
@@ -227,12 +273,18 @@ func (l *launcher) finish(p *process) {
 	_ = os.RemoveAll(p.dir)
 	delete(l.running, p.number)
 
+	failure := p.failure()
+	if failure != nil && failure.Cause == part.Unordered {
+		l.abort(failure)
+	}
+	if isUnordered(l.problem) {
+		return
+	}
 	if err := l.output.loss(); err != nil {
 		l.halt(fmt.Errorf("writing the application's output: %w", err))
 		return
 	}
 
-	failure := p.failure()
 	finished := p.status.Settled
 	if failure == nil {
 		finished = p.ranges.Subtract(p.status.Unread)
@@ -251,14 +303,13 @@ func (l *launcher) finish(p *process) {
 	}
 }
 
-// record takes finished offsets out of a part. The ledger gets those that no other part has left.
+// record takes finished offsets out of a part. By offset, the ledger gets them.
 func (l *launcher) record(index int, finished rangefile.Ranges) error {
 	if len(finished) == 0 {
 		return nil
 	}
-	others := slices.Concat(slices.Concat(l.parts[:index]...), slices.Concat(l.parts[index+1:]...))
-	if byAll := finished.Subtract(others); len(byAll) > 0 {
-		if err := l.ledger.add(byAll); err != nil {
+	if !l.options.ByKey {
+		if err := l.ledger.add(finished); err != nil {
 			return err
 		}
 	}
@@ -296,10 +347,8 @@ func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 	if l.options.ByKey {
 		repeated = "its keys in " + repeated
 	}
-	if failure.Cause == part.Unordered {
-		// Nothing else matters as much. The other workers make the same check, and stop by themselves.
-		l.problem = failure
-		l.isHalted = true
+	if len(failure.Missing) > 0 && l.options.ByKey {
+		l.halt(worker.ExplainByKey(failure))
 		return
 	}
 	if len(failure.Missing) > 0 {
@@ -332,7 +381,7 @@ func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 		how = "failed twice at the same offsets"
 	}
 	l.problem = cmp.Or(l.problem, fmt.Errorf("part %d %s: %w", p.index, how, failure))
-	if !hasJoined || failure.Cause == part.Unsupported || failure.Cause == part.Skipped {
+	if !hasJoined || slices.Contains([]part.Cause{part.Unsupported, part.Unwatchable, part.Skipped}, failure.Cause) {
 		l.isHalted = true
 	}
 	switch {
@@ -347,9 +396,9 @@ func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 // stopWorkers stops the workers and waits for them. A signal kills them.
 func (l *launcher) stopWorkers() {
 	l.isHalted = true
-	l.logf("Stopping the workers. Press Ctrl-C again to kill them.")
+	l.logf("Stopping the workers, which can take a minute. Press Ctrl-C again to kill them, and lose their progress.")
 	for _, p := range l.running {
-		_ = p.lifeline.Close()
+		_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	}
 
 	began := time.Now()
@@ -362,9 +411,10 @@ func (l *launcher) stopWorkers() {
 				continue
 			}
 			for _, p := range l.running {
-				_ = p.cmd.Process.Kill()
-				p.killApplication()
+				p.kill()
 			}
+		case breach := <-l.breaches:
+			l.abort(breach)
 		}
 	}
 }

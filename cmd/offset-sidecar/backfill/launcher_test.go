@@ -50,3 +50,11 @@ func TestWhatExistsIsProcessedAndTheRestIsListed(t *testing.T) {
 	expectRun(t, args, 1, "got 2\n", "got 9\n", "Missing: 2 offsets", "orders-0 offsets 0 to 1")
 	cmdtest.AssertLacks(t, expectRun(t, args, 1, "Missing: 2 offsets"), "got 2")
 }
+
+func TestRehearsalAndLeftOutRecordAreNotRecordedAsDone(t *testing.T) {
+	addr, _ := startKafka(t)
+	path := writeRange(t, rangefile.Range{Topic: "orders", Start: 5, Stop: 12})
+	expectProcessed(t, expectRun(t, scriptArgs(path, addr, plain, "--first", "2"), 0, "only a rehearsal"), orders(5, 7))
+	expectProcessed(t, expectRun(t, scriptArgs(path, addr, plain, "--leave-out", "orders:0:11"), 0, "leaves out"), orders(7, 11))
+	expectProcessed(t, expectRun(t, scriptArgs(path, addr, plain, "--leave-out", "orders:1:11"), 0, "no effect"), orders(11, 12))
+}

@@ -3,20 +3,15 @@ package backfill
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"syscall"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
-// lockGrace is how much longer than --max-drain the workers of a killed launcher may take to exit.
-const lockGrace = 5 * time.Second
-
-// ledger is the list of finished ranges, in the format of a range file.
+// ledger is the list of finished ranges of a split by offset, in the format of a range file.
 type ledger struct {
 	path  string
 	group string
@@ -42,39 +37,20 @@ func (l *ledger) add(finished rangefile.Ranges) error {
 }
 
 // lockLedger keeps a second launcher from doing the same work. It also shows early whether the ledger can be written.
-//
-// By key, the workers and their applications inherit the lock. If their launcher is killed, the next one waits while they
-// stop, because they could otherwise process an old record after it has delivered a newer one.
-func (r *request) lockLedger(log io.Writer) error {
-	var patience time.Duration
-	if r.options.ByKey {
-		patience = r.config.MaxDrain + lockGrace
+func (r *request) lockLedger() error {
+	lock, err := os.Create(r.donePath + ".lock")
+	if err != nil {
+		return exit.UsageError(fmt.Errorf("cannot record the finished ranges in %s: %w; "+
+			"choose another path with --done-file", r.donePath, errors.Unwrap(err)))
 	}
 
-	deadline := time.Now().Add(patience)
-	for attempt := 0; ; attempt++ {
-		lock, err := os.Create(r.donePath + ".lock")
-		if err != nil {
-			return exit.UsageError(fmt.Errorf("cannot record the finished ranges in %s: %w; "+
-				"choose another path with --done-file", r.donePath, errors.Unwrap(err)))
-		}
-
-		// Any other error means that the file system has no locks.
-		if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); !errors.Is(err, syscall.EWOULDBLOCK) {
-			r.lock = lock
-			return nil
-		}
+	// Any other error means that the file system has no locks.
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		_ = lock.Close()
-
-		if !time.Now().Before(deadline) {
-			return fmt.Errorf("another backfill is already running with %s; wait for it, or stop it", r.donePath)
-		}
-		if attempt == 0 {
-			fmt.Fprintf(log, "Waiting up to %v for the processes of another backfill, which have locked %s.\n",
-				patience, lock.Name())
-		}
-		time.Sleep(pollInterval)
+		return fmt.Errorf("another backfill is already running with %s; wait for it, or stop it", r.donePath)
 	}
+	r.lock = lock
+	return nil
 }
 
 func (r *request) unlockLedger() {

@@ -14,6 +14,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
@@ -23,24 +25,28 @@ import (
 // maxListedParts limits the table in a plan.
 const maxListedParts = 32
 
-// plan is the work that remains of a range file.
+// plan is the work that remains of a range file or a backlog.
 type plan struct {
 	*request
 	group      string
-	file       rangefile.Ranges // with the topics' ids
-	ledger     *ledger
-	remaining  rangefile.Ranges // neither finished nor missing
-	missing    missing
+	file       rangefile.Ranges // what the workers take for the range file, with the topics' ids
+	remaining  rangefile.Ranges // neither finished, left out nor missing
+	isCut      bool             // --first has left offsets for the next run
 	parts      []rangefile.Ranges
 	retention  []string // a sentence for each topic
 	objections []error  // why it must not run
 	overruled  []error  // the objections that a flag has lifted
 
+	// Only by offset.
+	ledger  *ledger
+	missing missing
+
 	// Only by key.
-	sample     *keySample
-	production preflight.Production
+	backlog *backlog
+	sample  *keySample
 }
 
+// makePlan plans a split by offset.
 func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, err error) {
 	p = &plan{request: r, group: file.Group}
 	if p.ledger, err = readLedger(r.donePath, file); err != nil {
@@ -55,12 +61,13 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 	if p.file, err = preflight.Identify(ctx, k, file.Ranges); err != nil {
 		return nil, err
 	}
-	p.remaining = p.file.Subtract(p.ledger.done)
+	p.remaining = p.file.Subtract(p.ledger.done).Without(r.options.LeftOut)
+	if r.first > 0 {
+		first := p.remaining.First(r.first)
+		p.isCut = first.Count() < p.remaining.Count()
+		p.remaining = first
+	}
 	if len(p.remaining) == 0 {
-		if r.options.ByKey && len(p.file) > 0 {
-			// This only decides whether the last step is still to be printed.
-			p.production, _ = preflight.CheckProduction(ctx, k, rangefile.File{Group: p.group, Ranges: p.file})
-		}
 		return p, nil
 	}
 
@@ -74,32 +81,28 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 	if len(p.remaining) == 0 {
 		return nil, p.missing.err()
 	}
-	if !r.options.ByKey {
-		p.parts = p.remaining.Slice(r.parts)
-	} else if err := p.splitByKey(ctx, k); err != nil {
-		return nil, err
-	}
+	p.parts = p.remaining.Slice(r.parts)
 
+	p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
+	return p, p.checkTopicsAndSystem(ctx, k)
+}
+
+// checkTopicsAndSystem adds the notes and objections that both splits have.
+func (p *plan) checkTopicsAndSystem(ctx context.Context, k *remote.Kafka) error {
 	cleanups, err := preflight.ReadCleanups(ctx, k, p.remaining.Topics())
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, topic := range p.remaining.Topics() {
 		oldest := oldestRecord(ctx, k, topic, p.remaining)
 		p.retention = append(p.retention, describeRetention(time.Now(), topic, oldest, cleanups))
 	}
 
-	if !r.options.ByKey {
-		p.object(cleanups.RefuseCompacted(), r.options.AcceptsCompacted())
+	if !p.options.ByKey {
+		p.object(cleanups.RefuseCompacted(), p.options.AcceptsCompacted())
 	}
-
-	p.object(r.options.CheckSystem(), false)
-
-	// A copy that joins a paused group gets none of the file's partitions. The listener is usually what has paused it.
-	if p.production.Stillness != preflight.Paused {
-		p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
-	}
-	return p, nil
+	p.object(p.options.CheckSystem(), false)
+	return nil
 }
 
 // object adds an objection to the plan, unless it is nil.
@@ -128,14 +131,12 @@ func refuseListener(host hostnet.Host, addr string) error {
 
 func (p *plan) print(w io.Writer) {
 	left := p.remaining.Count()
-	if done := p.file.Intersect(p.ledger.done).Count(); done > 0 {
-		fmt.Fprintf(w, "Already done in an earlier run: %s of %s. To process them again, delete %s.\n",
-			phrase.Thousands(done), offsets(p.file.Count()), p.donePath)
-		if p.options.ByKey {
-			fmt.Fprintln(w, "If that run was not by key, its keys may have ended with a stale value.")
-		}
-	}
-	if left == 0 {
+	p.printExclusions(w)
+	switch {
+	case left == 0 && p.path == "":
+		fmt.Fprintf(w, "Group %s has no records left to process.\n", phrase.Group(p.group))
+		return
+	case left == 0:
 		fmt.Fprintf(w, "%s has no records left to process.\n", p.path)
 		return
 	}
@@ -162,12 +163,27 @@ func (p *plan) print(w io.Writer) {
 	for _, objection := range p.overruled {
 		fmt.Fprintf(w, "Overruled: %v.\n", objection)
 	}
-	fmt.Fprintf(w, cautions, order, strings.Join(settings.BootstrapEnvVars, ", "), p.describeLimit())
+	fmt.Fprintf(w, cautions, order, strings.Join(settings.BootstrapEnvVars, ", "), p.options.DescribeLimit())
 }
 
-// describeLimit returns what a backfill that is done does not promise.
-func (p *plan) describeLimit() string {
-	return p.options.DescribeLimit()
+// printExclusions prints which offsets of the file or the backlog are not processed, and why.
+func (p *plan) printExclusions(w io.Writer) {
+	for _, r := range p.options.LeftOut {
+		if p.file.Without(rangefile.Ranges{r}).Count() == p.file.Count() {
+			fmt.Fprintf(w, "--leave-out %s has no effect, because it is outside the ranges.\n", r.Argument())
+		} else if !p.options.ByKey {
+			fmt.Fprintf(w, "This leaves out %v.\n", r)
+		}
+	}
+
+	if p.options.ByKey {
+		if gaps := tuning.DescribeGaps(p.backlog.spans, p.backlog.ranges); gaps != "" {
+			fmt.Fprintln(w, gaps)
+		}
+	} else if done := p.file.Intersect(p.ledger.done).Count(); done > 0 {
+		fmt.Fprintf(w, "Already done in an earlier run: %s of %s. To process them again, delete %s.\n",
+			phrase.Thousands(done), offsets(p.file.Count()), p.donePath)
+	}
 }
 
 const orderIsGivenUp = "Order is given up: an old record can be processed after a newer one with the same key, " +

@@ -14,6 +14,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
 )
 
@@ -30,7 +31,7 @@ type process struct {
 	ranges   rangefile.Ranges
 	dir      string
 	cmd      *exec.Cmd
-	lifeline io.Closer     // its stdin; the worker stops when that closes
+	lifeline io.Closer     // its stdin, which closes if the launcher dies
 	status   worker.Status // the last one read
 	heardAt  time.Time     // when that was new
 }
@@ -98,6 +99,11 @@ func (l *launcher) workerArgs(index int, dir string) []string {
 	}
 	if l.options.ByKey {
 		args = append(args, "--parts", strconv.Itoa(len(l.parts)))
+		for _, flag := range production.AddressFlags {
+			if name := flag.Names()[0]; l.invocation.IsSet(name) {
+				args = append(args, "--"+name+"="+l.invocation.String(name))
+			}
+		}
 	} else if l.joinedAt.IsZero() {
 		// Once one copy has subscribed to a topic, another that has not is only slow.
 		args = append(args, "--skip-unread-topics")
@@ -119,6 +125,12 @@ func (p *process) failure() *part.Failure {
 		return nil
 	}
 	return cmp.Or(p.status.Failure, part.Failuref(part.Interrupted, "the worker ended (%v)", p.cmd.ProcessState))
+}
+
+// kill kills a worker and its application.
+func (p *process) kill() {
+	p.killApplication()
+	_ = p.cmd.Process.Kill()
 }
 
 // killApplication kills the application, unless the worker has reported its end.

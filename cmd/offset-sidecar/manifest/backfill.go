@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -125,14 +126,19 @@ func (j *backfillJob) readRanges(c *subcommand.Invocation) error {
 		return err
 	}
 
-	j.Ranges, err = rangefile.Read(path)
+	j.Ranges, err = rangefile.ReadPrinted(path)
+	if !options.ByKey {
+		j.Ranges.Ranges = j.Ranges.Ranges.Without(options.LeftOut)
+	}
 	switch {
 	case err != nil:
 		return fmt.Errorf("--backfill: %w", err)
-	case len(j.Ranges.Ranges) == 0:
+	case len(j.Ranges.Ranges.Without(options.LeftOut)) == 0:
 		return fmt.Errorf("--backfill: %s has no ranges, so there is nothing to process", path)
 	case len(j.Ranges.Encode()) > maxRangeFileBytes:
 		return fmt.Errorf("--backfill: %s is too large for a ConfigMap: divide its ranges among several files", path)
+	case options.ByKey && j.Ranges.IsFromSeek():
+		return refuseSeekFile(path, j.Ranges)
 	}
 
 	j.Parts = cmp.Or(c.Int("parts"), c.Int("workers"), defaultParts)
@@ -145,6 +151,15 @@ func (j *backfillJob) readRanges(c *subcommand.Invocation) error {
 	j.CheckArgs = options.Args()
 	j.StartTimeout = max(minStartTimeout, options.JoinTimeout)
 	return nil
+}
+
+// refuseSeekFile returns the error for a Job by key with a file whose group has already moved.
+func refuseSeekFile(path string, file rangefile.File) error {
+	return fmt.Errorf("--by-key: 'groups seek --save' has written %s, and has moved the group past those records, so it would "+
+		"skip them. A Job by key starts at the group's offsets. Unless you have rewound the group since, move it back "+
+		"(without sidecars, replace --live with --bootstrap BROKER:PORT):\n%s\nThen stop its consumers, and write the Job's file:\n  %s >backlog.json",
+		path, production.SeekCommands(file.Group, file.Ranges.Spans(), "--live", "--execute"),
+		production.CommandLine("groups", "range", file.Group, "--backlog", "--bootstrap", "BROKER:PORT"))
 }
 
 // chooseWorkload selects the one workload, and finds its brokers in the flags or else in its sidecar.
@@ -272,7 +287,7 @@ func (j *backfillJob) chooseName() string {
 	prefix := strings.ReplaceAll(j.Name[:min(len(j.Name), maxJobPrefix)], ".", "-")
 	identity := fmt.Appendf(j.Ranges.Encode(), "%s %d", j.Name, j.Parts)
 	if j.Options.ByKey {
-		identity = append(identity, " by key"...)
+		identity = fmt.Append(identity, " by key", j.Options.LeftOut)
 	}
 	hash := sha256.Sum256(identity)
 	return fmt.Sprintf("%s-backfill-%.4x", prefix, hash)
@@ -286,13 +301,6 @@ func (j *backfillJob) Summary() string {
 
 // KeyCautions returns what an operator must know before a backfill by key.
 func (j *backfillJob) KeyCautions() string {
-	return strings.TrimSpace(tuning.DescribeGaps(j.Ranges.Ranges) + "\n" + tuning.KeyCautions)
-}
-
-// ResumeCommand returns the step after a backfill by key that has succeeded.
-func (j *backfillJob) ResumeCommand() string { return tuning.ResumeCommand(j.Ranges.Group) }
-
-// SeekBackCommands returns the steps that leave the whole file to the group.
-func (j *backfillJob) SeekBackCommands() []string {
-	return tuning.SeekBackCommands(j.Ranges.Group, j.Ranges.Ranges, " --live")
+	gaps := tuning.DescribeGaps(j.Ranges.Ranges.Spans(), j.Ranges.Ranges.Without(j.Options.LeftOut))
+	return strings.TrimSpace(gaps + "\n" + tuning.KeyCautions)
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 )
 
@@ -178,10 +179,11 @@ func TestBackfillPodsAreNotEvictedAndOutliveNoAgent(t *testing.T) {
 		result := backfill(t, input, kafkaFlag, "--fail-on-warning").succeeds()
 		return strings.ReplaceAll(result.job("spec", "template", "metadata", "annotations"), "vault.hashicorp.com/", "")
 	}
-	const evict, stay = "cluster-autoscaler.kubernetes.io/safe-to-evict", "karpenter.sh/do-not-disrupt:true"
+	const evict = "cluster-autoscaler.kubernetes.io/safe-to-evict"
+	const stay = evict + ":false karpenter.sh/do-not-disrupt:true"
 
 	expect(t, annotations(evict+`: "true", karpenter.sh/do-not-disrupt: "false"`), "map["+stay+"]")
-	expect(t, annotations(evict+`: "false"`), "map["+evict+":false "+stay+"]")
+	expect(t, annotations(""), "map["+stay+"]")
 	expect(t, annotations(vaultInject+`: "false"`), "map["+stay+" agent-inject:false]")
 	expect(t, annotations(vaultInject+`: "true", vault.hashicorp.com/agent-init-first: "false"`),
 		"map["+stay+" agent-init-first:true agent-inject:true agent-pre-populate:true agent-pre-populate-only:true]")
@@ -197,8 +199,8 @@ func TestBackfillRefusesAPodThatHasNoRoomForTheWorker(t *testing.T) {
 func TestJobByKeyHasAllRangesInEachPartAndPrintsTheNextSteps(t *testing.T) {
 	input := deployment("web", directEnv)
 	o := backfill(t, input, kafkaFlag, "--by-key", "--workers=200").
-		succeeds("in 200 parts", "in order", "in silence", "leaves out orders-0 offsets 90 to 90", "Only if it is Complete",
-			"seek billing --topic orders:0 --to 0 --live --execute &&").
+		succeeds("in 200 parts", "in order", "in silence", "leaves out orders-0 offsets 90 to 90", "wait-job web-backfill-",
+			"does not move the group").
 		jobHas("completions: 200", "- check", "--parts=200", "--by-key", "- run", "--by-key").
 		jobLacks("--slice-partitions")
 	cmdtest.AssertLacks(t, o.stderr, "Order is given up")
@@ -206,4 +208,23 @@ func TestJobByKeyHasAllRangesInEachPartAndPrintsTheNextSteps(t *testing.T) {
 	if name := o.job("metadata", "name"); name == backfill(t, input, kafkaFlag, "--workers=200").job("metadata", "name") {
 		t.Errorf("the Job by offset is also named %s", name)
 	}
+}
+
+// seekOutput returns what 'groups seek --save' prints in a container.
+func seekOutput(start, stop int64) string {
+	file := rangefile.File{Group: "billing", Note: rangefile.SeekNote, Ranges: rangefile.Ranges{{Topic: "orders", Start: start, Stop: stop}}}
+	return fmt.Sprintf("Saved the offsets.\nThat file is in the container, so keep this copy:\n%sTo plan their backfill:\n", file.Encode())
+}
+
+func TestJobTakesItsRangesFromTheOutputOfSeeks(t *testing.T) {
+	log := "--backfill=" + cmdtest.File(t, "gap.log", seekOutput(5, 10)+seekOutput(10, 30))
+	input := deployment("web", directEnv)
+	backfill(t, input, kafkaFlag, log).succeeds("25 offsets")
+	backfill(t, input, kafkaFlag, log, "--leave-out=orders:0:7").succeeds("24 offsets").jobHas(`"stop": 7`, `"start": 8`).jobLacks("--leave-out")
+	backfill(t, input, kafkaFlag, log, "--by-key").refuses("groups seek billing --topic orders:0 --to 5 --live", "--backlog")
+}
+
+func TestJobByKeyKeepsItsStartsWhenItLeavesOutTheFirstRecord(t *testing.T) {
+	backfill(t, deployment("web", directEnv), kafkaFlag, "--by-key", "--leave-out=orders:0:0").
+		succeeds("leaves out orders-0 offsets 0 to 0").jobHas(`"start": 0`, "- check", "--leave-out=orders:0:0")
 }

@@ -164,7 +164,7 @@ func (j *backfillJob) copyMetadata(metadata *yaml.Node) {
 	for _, field := range []string{"labels", "annotations"} {
 		for key, value := range pairs(nodeAt(original, field)) {
 			isDropped := field == "labels" && !slices.Contains(platformLabels, key)
-			if isDropped || concernsEviction(key, value.Value) {
+			if isDropped || concernsEviction(key) {
 				continue
 			}
 			merge(metadata, mapping(field, mapping(key, value)))
@@ -187,9 +187,8 @@ func (j *backfillJob) copyMetadata(metadata *yaml.Node) {
 }
 
 // concernsEviction reports whether an annotation could let an autoscaler evict a part.
-func concernsEviction(key, value string) bool {
-	isSafeToEvict := key == "cluster-autoscaler.kubernetes.io/safe-to-evict" && value != "false"
-	return isSafeToEvict || key == evictableVolumes || key == "karpenter.sh/do-not-disrupt"
+func concernsEviction(key string) bool {
+	return slices.Contains([]string{"cluster-autoscaler.kubernetes.io/safe-to-evict", evictableVolumes, "karpenter.sh/do-not-disrupt"}, key)
 }
 
 const vaultInject = "vault.hashicorp.com/agent-inject"

@@ -79,7 +79,7 @@ func translateHabits(app *cli.App, line []string) ([]string, error) {
 	words := line[1:]
 	if first := app.Command(words[0]); first == t.groups {
 		words = words[1:]
-	} else if first != nil && findFlag(first, "bootstrap") != nil { // adopt or handover
+	} else if first != nil && (first.Name == "adopt" || first.Name == "handover") {
 		prefix = line[:1]
 		words = words[1:]
 		t.command = first

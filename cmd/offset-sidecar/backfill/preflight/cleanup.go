@@ -70,7 +70,7 @@ func (all Cleanups) RefuseCompacted() error {
 	for _, topic := range slices.Sorted(maps.Keys(all)) {
 		if all[topic].IsCompacted {
 			return badRangef("topic %s is compacted, so its records are probably updates, and an old one could "+
-				"overwrite a newer one; pause the group and add --by-key, which keeps each key in order, or add "+
+				"overwrite a newer one; stop the group and use --by-key, which keeps each key in order, or add "+
 				"--allow-compacted (or --force) if order does not matter", topic)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/urfave/cli/v2"
 )
@@ -18,6 +19,7 @@ type Options struct {
 	AllowCompacted bool
 	ByKey          bool
 	AssumePaused   bool
+	LeftOut        rangefile.Ranges // without topic ids
 }
 
 var defaults = part.Options{FinalWait: 30 * time.Second, JoinTimeout: 90 * time.Second, StallTimeout: 10 * time.Minute}
@@ -26,11 +28,15 @@ var defaults = part.Options{FinalWait: 30 * time.Second, JoinTimeout: 90 * time.
 var Flags = []cli.Flag{
 	&cli.BoolFlag{
 		Name:  "by-key",
-		Usage: "split the work by key, which keeps each key in order; the group must be paused or stopped at the file's end",
+		Usage: "split the work by key, which keeps each key in order; the group must be stopped, and moves last",
 	},
 	&cli.BoolFlag{
 		Name:  "assume-paused",
-		Usage: "with --by-key, do not check that the group stands still, as when its offsets are not in Kafka",
+		Usage: "with --by-key, accept a paused group with members, which you know to have finished what they had fetched",
+	},
+	&cli.StringSliceFlag{
+		Name:  "leave-out",
+		Usage: "do not process the record at `TOPIC:PARTITION:OFFSET`, or those at TOPIC:PARTITION:FIRST-LAST",
 	},
 	&cli.IntFlag{
 		Name: "rate", DefaultText: "no limit",
@@ -92,6 +98,15 @@ func Parse(c *subcommand.Invocation) (Options, error) {
 		}
 	}
 
+	var leftOut rangefile.Ranges
+	for _, text := range c.StringSlice("leave-out") {
+		r, err := rangefile.ParseArgument(text)
+		if err != nil {
+			return Options{}, c.UsageError(fmt.Sprintf("--leave-out %q: %v", text, err))
+		}
+		leftOut = append(leftOut, r)
+	}
+
 	return Options{
 		Options: part.Options{
 			Rate:             c.Int("rate"),
@@ -108,6 +123,7 @@ func Parse(c *subcommand.Invocation) (Options, error) {
 		AllowCompacted: c.Bool("allow-compacted"),
 		ByKey:          c.Bool("by-key"),
 		AssumePaused:   c.Bool("assume-paused"),
+		LeftOut:        leftOut,
 	}, nil
 }
 
@@ -136,5 +152,10 @@ func (o Options) Args() (args []string) {
 	}
 	add("allow-compacted", o.AllowCompacted, false)
 	add("force", o.Force, false)
+
+	// By offset, a worker's file lacks those offsets. By key, it must start where the group is.
+	if o.ByKey {
+		args = append(args, leaveOutArgs(o.LeftOut)...)
+	}
 	return args
 }

@@ -5,16 +5,25 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
+
+// groupWatch is how a part by key checks production.
+type groupWatch struct {
+	invocation *subcommand.Invocation
+	condition  production.Condition
+	sidecar    *production.Client // at --bootstrap, from the first check to the end of the process
+}
 
 // chooseKeys makes the task a part of a backfill by key. Its ranges are those of --ranges, or else the whole file.
 func (t *task) chooseKeys(c *subcommand.Invocation) error {
@@ -30,14 +39,36 @@ func (t *task) chooseKeys(c *subcommand.Invocation) error {
 			return exit.UsageError(fmt.Errorf("--ranges: %w", err))
 		}
 	}
-	if given.Ranges.Count() == 0 {
+	t.Ranges = given.Ranges.Without(t.options.LeftOut)
+	if len(t.Ranges) == 0 {
 		return c.UsageError("the range file has no ranges")
 	}
-	t.Ranges = given.Ranges
 
-	// Production may move in the partitions that this part has finished.
-	t.file.Ranges = t.file.Ranges.From(t.Ranges)
+	// All parts must find the group at the same offsets, whenever they start.
+	t.watch = &groupWatch{invocation: c, condition: production.Condition{
+		Spans:         t.file.Ranges.Spans(),
+		AssumesPaused: t.options.AssumePaused,
+		MayBePrivate:  t.options.AssumePaused && len(t.command) == 0,
+	}}
 	return nil
+}
+
+// ExplainByKey returns a failure with the advice for a backfill by key, whose ranges must start where the group is.
+func ExplainByKey(failure *part.Failure) *part.Failure {
+	if len(failure.Missing) == 0 || failure.IsTopicGone {
+		return failure
+	}
+	explained := *failure
+	explained.Message = tuning.DescribeExpired(failure.Missing)
+	return &explained
+}
+
+// explain is ExplainByKey for any error of any part.
+func (t *task) explain(err error) error {
+	if failure, isFailure := errors.AsType[*part.Failure](err); isFailure && t.IsByKey() {
+		return ExplainByKey(failure)
+	}
+	return err
 }
 
 // preflightByKey finds where the logs start, and checks production.
@@ -57,13 +88,35 @@ func (t *task) preflightByKey(ctx context.Context, k *remote.Kafka) error {
 	return t.checkProduction(ctx, k)
 }
 
-// checkProduction returns an error unless production stands still, or the part does not depend on that.
+// checkProduction returns an error unless production is stopped at the starts, or the part does not depend on that.
 func (t *task) checkProduction(ctx context.Context, k *remote.Kafka) error {
-	if !t.IsByKey() || t.options.AssumePaused {
+	w := t.watch
+	if w == nil {
 		return nil
 	}
-	_, err := preflight.CheckProduction(ctx, k, t.file)
+	client, err := t.productionClient(ctx, k)
+	if err != nil {
+		return err
+	}
+
+	state, err := client.Verify(ctx, w.condition)
+	if isInPod := len(t.command) == 0; err != nil && state != nil && isInPod {
+		return part.Failuref(part.Unordered, "%v. A Job by key needs the group stopped at the starts of its file, "+
+			"so write that after the stop. The Job has not moved the group.\n%s", err, state.DescribeRepair(w.condition.Spans))
+	}
 	return err
+}
+
+// productionClient returns the reader of the real group. k is connected to --upstream.
+func (t *task) productionClient(ctx context.Context, k *remote.Kafka) (_ *production.Client, err error) {
+	w := t.watch
+	if w.invocation.String("bootstrap") == "" {
+		return production.AtUpstream(k, t.config, t.Group), nil
+	}
+	if w.sidecar == nil {
+		w.sidecar, err = production.Connect(ctx, w.invocation, t.config, t.Group)
+	}
+	return w.sidecar, err
 }
 
 // checkByKey is the end of 'worker check' by key. A pod starts its application after that, so it makes the first wait.
@@ -72,7 +125,8 @@ func (t *task) checkByKey(ctx context.Context, out io.Writer, k *remote.Kafka) e
 	fmt.Fprintf(out, "Waiting for --final-wait (%v), in which production can finish the records that it has fetched.\n",
 		t.options.FinalWait)
 
-	err := t.options.HoldProduction(ctx, k, t.file)
+	client := production.AtUpstream(k, t.config, t.Group)
+	err := client.Await(ctx, t.watch.condition, time.Now().Add(t.options.FinalWait), t.options.StallTimeout)
 	if failure, isFailure := errors.AsType[*part.Failure](err); isFailure {
 		return exitError(failure)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -67,7 +68,7 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 		p.NewCommand("run FILE [-- COMMAND…]",
 			"run a part's sidecar until SIGTERM; with COMMAND, run that too, until the part ends or stdin closes",
 			func(c *subcommand.Invocation) error { return run(c, open) },
-			partFlags, launcherFlags, stateFlag, tuning.Flags,
+			partFlags, launcherFlags, production.AddressFlags, stateFlag, tuning.Flags,
 			subcommand.Flags("run", slices.Concat(SharedSettings, listenSettings)...)),
 		p.NewCommand("wait",
 			"wait for the result of 'worker run'; exits with 1 if the part should be run again, or 4 if that is useless",
@@ -79,24 +80,29 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 
 // SplitArgs returns the range file on a command line, and the command after "--", which may be empty.
 func SplitArgs(c *subcommand.Invocation) (path string, command []string, err error) {
-	before := c.Args
-	if c.AfterDashes {
-		command = c.Context.Args().Slice()
-		before = c.Args[:len(c.Args)-len(command)]
-	}
-
+	before, command, err := SplitCommand(c)
 	switch {
 	case len(before) == 0:
 		return "", nil, c.UsageError("the range FILE is missing; 'groups range' and 'groups seek --save' write one")
 	case len(before) > 1:
 		return "", nil, c.UsageError(fmt.Sprintf("unexpected argument %q; put the application's command after --", before[1]))
 	}
+	return before[0], command, err
+}
+
+// SplitCommand returns the arguments before "--", and the command after it. It fails if that cannot be started.
+func SplitCommand(c *subcommand.Invocation) (before, command []string, err error) {
+	if !c.AfterDashes {
+		return c.Args, nil, nil
+	}
+	command = c.Context.Args().Slice()
+	before = c.Args[:len(c.Args)-len(command)]
 	if len(command) > 0 {
 		if _, err := exec.LookPath(command[0]); err != nil {
-			return "", nil, exit.UsageError(fmt.Errorf("cannot start command %q: %w", command[0], errors.Unwrap(err)))
+			return before, nil, exit.UsageError(fmt.Errorf("cannot start command %q: %w", command[0], errors.Unwrap(err)))
 		}
 	}
-	return before[0], command, nil
+	return before, command, nil
 }
 
 // task is the part that a command line names.
@@ -107,6 +113,7 @@ type task struct {
 	command []string
 	options tuning.Options
 	config  *settings.Config
+	watch   *groupWatch // only by key
 
 	watchesPod bool
 }
@@ -265,7 +272,7 @@ func (t *task) preflight(ctx context.Context) (_ *remote.Kafka, err error) {
 		}
 	}
 	if err := preflight.CheckOffsets(ctx, k, t.Ranges); err != nil {
-		return nil, err
+		return nil, t.explain(err)
 	}
 	if t.IsByKey() {
 		if err := t.preflightByKey(ctx, k); err != nil {

@@ -1,17 +1,13 @@
 package groups
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -35,7 +31,8 @@ func describeRanges(ranges rangefile.Ranges) string {
 
 // printSaveHint mentions --save if a plan without it skips records.
 func printSaveHint(c *subcommand.Invocation, changes []change) {
-	if c.IsSet("save") || !slices.ContainsFunc(changes, func(c change) bool { return c.movesForward() }) {
+	isCovered := c.IsSet("save") || c.Command.Name == "advance"
+	if isCovered || !slices.ContainsFunc(changes, func(c change) bool { return c.movesForward() }) {
 		return
 	}
 	if skipsNamedRecord(c, len(changes)) && changes[0].Offset == changes[0].oldOffset+1 {
@@ -72,8 +69,8 @@ func (s *savedSkips) warnOfBadRecord() (hasMore bool) {
 			last, name)
 		return false
 	}
-	phrase.Fprintf(c.Stdout, "If offset %d of %s is a bad record, first leave it out: lower its range's \"stop\" "+
-		"from %d to %d.\n", last, name, last+1, last)
+	bad := rangefile.Range{Topic: s.added[0].Topic, Partition: s.added[0].Partition, Start: last, Stop: last + 1}
+	phrase.Fprintf(c.Stdout, "If offset %d of %s is a bad record, give the backfill --leave-out %s.\n", last, name, bad.Argument())
 	return true
 }
 
@@ -82,79 +79,6 @@ func (k *kafkaClient) printBackfillCommand(ctx context.Context, c *subcommand.In
 	phrase.Fprintf(out, "To plan their backfill, with the COMMAND that starts the application (%s):\n"+
 		"  offset-sidecar backfill %s %s --workers 4 -- COMMAND\n",
 		seeBackfillHelp, phrase.ShellQuote(path), k.upstreamFlags(ctx, c))
-}
-
-// stillness returns why the group reads nothing in the partitions of a seek, if it does not.
-func (s *liveSeek) stillness() preflight.Stillness {
-	canBeRead := func(p *partitionSeek) bool {
-		pause := s.state.Control.Pauses.Of(p.id())
-		return pause == nil || !pause.Until.IsZero()
-	}
-	switch {
-	case !slices.ContainsFunc(s.partitions, canBeRead):
-		return preflight.Paused
-	case len(s.state.Members) == 0:
-		return preflight.Stopped
-	}
-	return preflight.Unchecked
-}
-
-// needsPause reports whether a backfill by key would need a pause first. Without one, Kafka cannot show that a group with
-// sidecars stands still.
-func (s *savedSkips) needsPause(ctx context.Context, k *kafkaClient) bool {
-	switch s.stillness {
-	case preflight.Paused:
-		return false
-	case preflight.Stopped:
-		connected, err := k.identify(ctx, commandGroup(s.invocation))
-		return err == nil && connected.kind != plainBroker
-	default: // the group is running
-		return true
-	}
-}
-
-// groupCommand returns a pause or resume of the partitions that the seek selects.
-func (s *savedSkips) groupCommand(action group.Action) string {
-	c := s.invocation
-	selected, _ := parseSelection(c)
-	return fmt.Sprintf("offset-sidecar groups %s %s%s%s --execute",
-		action, phrase.ShellQuote(c.Args[0]), topicArgs(selected...), remote.RepeatAddress(c))
-}
-
-// printBackfillByKey prints the command that processes the saved file in order.
-func (s *savedSkips) printBackfillByKey(ctx context.Context, k *kafkaClient) {
-	out := s.invocation.Stdout
-	fmt.Fprintln(out, "The group reads nothing now, so --by-key can keep each key in order. "+
-		"It must read nothing until that has succeeded.")
-	if s.needsPause(ctx, k) {
-		phrase.Fprintf(out, "It has sidecars, so first pause it. That is refused for 30s after a seek without --live:\n  %s\n",
-			s.groupCommand(group.PauseAction))
-	}
-	phrase.Fprintf(out, "To plan the backfill, with the COMMAND that starts the application (%s):\n  %s -- COMMAND\n"+
-		"If order does not matter, leave out --by-key, and let the group run again at once.\n",
-		seeBackfillHelp, s.commandByKey(ctx, k))
-}
-
-func (s *savedSkips) commandByKey(ctx context.Context, k *kafkaClient) string {
-	return fmt.Sprintf("offset-sidecar backfill %s %s --by-key --workers 16",
-		phrase.ShellQuote(s.invocation.String("save")), k.upstreamFlags(ctx, s.invocation))
-}
-
-// printStepsByKey prints all steps of a backfill by key, for a seek that is only planned.
-func (s *savedSkips) printStepsByKey(ctx context.Context, k *kafkaClient) {
-	c := s.invocation
-	selected, _ := parseSelection(c)
-	seek := "offset-sidecar groups seek " + phrase.ShellQuote(c.Args[0]) + cmp.Or(topicArgs(selected...), " --all-topics") +
-		remote.RepeatFlags(c, "to", "save") + remote.ExecuteFlags(c)
-	steps := []string{seek, s.commandByKey(ctx, k) + " --execute -- COMMAND"}
-
-	if s.stillness == preflight.Paused || s.needsPause(ctx, k) {
-		fmt.Fprintln(c.Stdout, "To keep each key in order, pause the group before it moves:")
-		steps = slices.Concat([]string{s.groupCommand(group.PauseAction)}, steps, []string{s.groupCommand(group.ResumeAction)})
-	} else {
-		fmt.Fprintln(c.Stdout, "To keep each key in order, leave the consumers stopped until these steps have succeeded:")
-	}
-	fmt.Fprintf(c.Stdout, "  %s\n", phrase.EscapeLines(strings.Join(steps, " &&\n  ")))
 }
 
 // upstreamFlags returns the flags with which a worker reaches the brokers, or a placeholder if they are unknown.

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"text/tabwriter"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -82,7 +81,7 @@ func commitPositions(
 	// A seek that is refused skips nothing.
 	isRefused := len(plan.unblocked()) == 0 && len(*skips) > 0
 	if !isRefused {
-		saved, err := kafka.saveSkips(ctx, c, plan.unblocked(), preflight.Stopped)
+		saved, err := kafka.saveSkips(ctx, c, plan.unblocked())
 		if err != nil {
 			return false, err
 		}

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
@@ -60,6 +59,7 @@ func TestSeekSavesWhatItSkips(t *testing.T) {
 		}
 
 		g.expect(seek+" --topic t:0 --to +1 --execute", exit.OK)
+		g.expect(seek+" --topic t:2,3 --to latest --execute", exit.OK)
 		g.expect(save+" --all-topics --to latest --execute", exit.OK, "already has 8 more")
 		expectRangeFile(t, path, "t-0:2-5 t-0:6-10 t-1:0-10")
 
@@ -143,23 +143,7 @@ func TestSeekWarnsThatABackfillRefusesACompactedTopic(t *testing.T) {
 		makeCompacted(t, broker)
 		seek := "seek g --topic t --to 5 --bootstrap " + broker + " --save " + filepath.Join(t.TempDir(), "gap.json")
 		(&liveGroup{t: t}).expect(seek, exit.OK, "topic t is compacted", "--allow-compacted",
-			"consumers stopped.*\n.*seek g --topic t --to 5 --save .* --execute &&\n.*backfill .* --by-key")
-	})
-}
-
-func TestPlanForACompactedTopicShowsThePauseFirst(t *testing.T) {
-	t.Parallel()
-	memnet.Test(t, func(t *testing.T) {
-		g := startLiveGroup(t, kgo.DisableAutoCommit())
-		makeCompacted(t, g.upstream)
-		save := " --live --save " + filepath.Join(t.TempDir(), "gap.json")
-
-		g.expect("seek g --topic t:1 --to latest"+save, exit.OK,
-			"pause g --topic t:1 --execute &&\n.*seek g --topic t:1 --to latest --save .* --live --execute &&\n"+
-				".*--by-key .*--execute -- COMMAND &&\n.*resume g --topic t:1 --execute")
-
-		// Those steps would backfill the bad record, and leave the group paused.
-		cmdtest.AssertLacks(t, g.expect("seek g --topic t:1 --to 5"+save, exit.OK, "is compacted"), "pause g")
+			"do not seek, but use 'backfill --group g --by-key'")
 	})
 }
 
@@ -173,31 +157,29 @@ func TestSeekPastABadRecordSaysThatThePauseRemains(t *testing.T) {
 	})
 }
 
-func TestOnlyAGroupThatStandsStillIsOfferedABackfillByKey(t *testing.T) {
+func TestSavedSeekOfAPausedGroupIsNotOfferedABackfillByKey(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		g := startLiveGroup(t, kgo.DisableAutoCommit())
-		seek := " --to latest --live --execute --save " + filepath.Join(t.TempDir(), "gap.json")
-		cmdtest.AssertLacks(t, g.expect("seek g --topic t:0"+seek, exit.OK, "backfill .*gap.json"), "--by-key")
-
 		g.expect("pause g --execute", exit.OK)
+		seek := "seek g --topic t --to latest --live --execute --save " + filepath.Join(t.TempDir(), "gap.json")
+		cmdtest.AssertLacks(t, g.expect(seek, exit.OK, "backfill .*gap.json"), "--by-key")
 		cmdtest.AssertLacks(t, g.expect("explain g", exit.OK, "groups\\s+resume"), "--by-key")
-		cmdtest.AssertLacks(t, g.expect("seek g --topic t:1,2"+seek, exit.OK, "backfill .*gap.json .*--by-key"), "resume")
-		g.expect("explain g", exit.OK, `(?s)--by-key.*succeeded.*groups\s+resume`)
 	})
 }
 
-// The placeholder member of a stopped group looks like that of a running one.
-func TestStoppedGroupWithSidecarsIsPausedBeforeABackfillByKey(t *testing.T) {
+func TestSavedSeekOfAllTopicsRefusesASubscribedPartitionWithoutAnOffset(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		g := startLiveGroup(t, kgo.DisableAutoCommit())
-		seek := " --topic t --to latest --execute --save "
-		g.expect("seek idle"+seek+filepath.Join(t.TempDir(), "gap.json"), exit.OK, "(?s)groups pause idle --topic t --execute.*--by-key")
-		time.Sleep(31 * time.Second)
-		g.expect("pause idle --topic t --execute", exit.OK)
+		path := filepath.Join(t.TempDir(), "gap.json")
+		save := " --to latest --execute --save " + path
+		g.expect("seek g --all-topics --live"+save, exit.Failed, "no offset in t-0, t-1, t-2", "with --topic t")
 
-		out := g.expect("seek direct --bootstrap "+g.upstream+seek+filepath.Join(t.TempDir(), "gap.json"), exit.OK, "--by-key")
-		cmdtest.AssertLacks(t, out, "pause")
+		g.expect("seek idle --topic t:0 --to 2 --execute --bootstrap "+g.upstream, exit.OK)
+		g.expect("seek idle --all-topics --bootstrap "+g.upstream+save, exit.Failed, "no offset in t-1, t-2")
+		if _, err := os.Stat(path); err == nil {
+			t.Error("a refused seek has written the file")
+		}
 	})
 }

@@ -126,6 +126,6 @@ func TestSkipOffersNoBackfillOfTheBadRecord(t *testing.T) {
 		out := g.expect("seek g --topic t:0 --to 3"+save, exit.OK, "only offset 2 of t-0")
 		cmdtest.AssertLacks(t, out, "offset-sidecar backfill")
 		g.expect("seek g --topic t:0 --to 8"+save, exit.OK,
-			`If offset 7 of t-0 is a bad record, .* "stop" from 8 to 7.\n.*\n +offset-sidecar backfill`)
+			`If offset 7 of t-0 is a bad record, .* --leave-out t:0:7.\n.*\n +offset-sidecar backfill`)
 	})
 }

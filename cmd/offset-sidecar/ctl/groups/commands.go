@@ -68,6 +68,7 @@ func changeCommands(p *subcommand.Program) []*cli.Command {
 				"+N or -N from the current offset, "+
 				"or the first record at or after a time: "+phrase.TimeHelp),
 			saveFlag, addressFlags(), audit.Flags(), liveFlags())),
+		advanceCommand(p),
 		p.NewCommand("pause GROUP",
 			"stop a running group from consuming all or some partitions (dry run without --execute)",
 			groupsPause(group.PauseAction), pauseFlags(), untilFlag),

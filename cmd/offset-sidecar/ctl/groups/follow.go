@@ -29,8 +29,6 @@ type liveSeek struct {
 	partitions []*partitionSeek
 	// widest has the changes from the lowest offsets at which the group could continue without this seek.
 	widest []change
-	// precedesBackfillByKey is set if the next step is such a backfill, before which the group must not be resumed.
-	precedesBackfillByKey bool
 	// stalled has the names of the members in cmd.Stalled.
 	stalled []group.MemberName
 	members *memberWatch

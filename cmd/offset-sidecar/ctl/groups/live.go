@@ -76,7 +76,7 @@ func applyLive(
 	}
 
 	// Only 'groups seek' has --save, and it changes a single group.
-	saved, err := kafka.saveSkips(ctx, c, seeks[0].widest, seeks[0].stillness())
+	saved, err := kafka.saveSkips(ctx, c, seeks[0].widest)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,6 @@ func applyLive(
 		return skips.partialFailure()
 	}
 
-	seeks[0].precedesBackfillByKey = saved.suggestsByKey()
 	seekErr := runLiveSeeks(ctx, c, kafka, seeks, succeeded, skips)
 	if err := saved.widen(seeks[0].changes()); err != nil {
 		return err

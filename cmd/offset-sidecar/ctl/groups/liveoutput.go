@@ -102,7 +102,7 @@ func (s *liveSeek) printResult() {
 		phrase.Fprintf(out, "Reading is queued in %s, because a consumer may finish one before it starts the next.\n",
 			phrase.Quantity(queued, "partition"))
 	}
-	if paused > 0 && !s.precedesBackfillByKey {
+	if paused > 0 {
 		phrase.Fprintf(out, "Paused partitions stay paused until 'offset-sidecar groups resume'.\n")
 	}
 	if unread > 0 {

@@ -19,11 +19,13 @@ func rangeCommand(p *subcommand.Program) *cli.Command {
 		&cli.BoolFlag{Name: "processed", Usage: "select what the group consumed between the times, " +
 			"rounded outward to its commits"},
 		&cli.BoolFlag{Name: "written", Usage: "select the records with a timestamp between the times"},
+		&cli.BoolFlag{Name: "backlog", Usage: "select what the group has not committed yet, for a Job by key; needs no times"},
+		&cli.DurationFlag{Name: "wait", Usage: "with --backlog, first wait up to `TIME` for the group's consumers to stop"},
 		&cli.StringFlag{Name: "from", Usage: "`TIME` at which the window starts: " + phrase.TimeHelp},
 		&cli.StringFlag{Name: "to", Usage: "`TIME` at which the window ends", DefaultText: "now"},
 	}
 	cmd := p.NewCommand("range GROUP",
-		"print a range file for 'backfill', with the records that were processed or written between two times",
+		"print a range file for 'backfill', with a group's backlog, or the records that were processed or written between two times",
 		groupsRange, flags, limitFlags(), sourceFlag, addressFlags())
 	cmd.Description = "If the range of any partition cannot be found, no file is printed.\n" +
 		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 the file lacks processed records that Kafka has deleted."
@@ -89,9 +91,14 @@ func groupsRange(c *subcommand.Invocation) error {
 	switch {
 	case selected.group == "":
 		return c.UsageError("GROUP is empty")
+	case c.Bool("backlog"):
+		return groupsBacklog(c, selected.topics)
+	case c.IsSet("wait"):
+		return c.UsageError("--wait requires --backlog")
 	case c.Bool("processed") == c.Bool("written"):
 		return c.UsageError("expected either --processed, for what the group consumed between the times, " +
-			"or --written, for what was produced then; they differ if the group was behind")
+			"or --written, for what was produced then; they differ if the group was behind. " +
+			"--backlog selects what it has not committed yet")
 	case c.Bool("written") && c.IsSet("source"):
 		return c.UsageError("--source requires --processed")
 	}

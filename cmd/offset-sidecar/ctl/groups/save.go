@@ -5,11 +5,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -39,6 +42,31 @@ func checkSaveFlag(c *subcommand.Invocation, id string) error {
 	return nil
 }
 
+// refuseUncommitted fails if --all-topics would leave out a partition that the group reads. A consumer that starts at the
+// newest record would skip its backlog, and no file would have that.
+func (k *kafkaClient) refuseUncommitted(ctx context.Context, c *subcommand.Invocation) error {
+	if !c.IsSet("save") || !c.Bool("all-topics") {
+		return nil
+	}
+	client := k.productionClient(ctx, c)
+	state, err := client.Read(ctx)
+	if err != nil {
+		return err
+	}
+	lacking, err := client.Uncommitted(ctx, state)
+	if err != nil || len(lacking) == 0 {
+		return err
+	}
+
+	var topics selection
+	for _, p := range slices.Concat(lacking, slices.Collect(maps.Keys(state.Offsets))) {
+		topics.add(p.Topic, group.AllPartitions)
+	}
+	return fmt.Errorf("--save: group %s has no offset in %s, which --all-topics would neither move nor save. To save "+
+		"those from their oldest records, replace --all-topics with --topic %s. No offset was changed",
+		phrase.Group(client.Group), production.ListPartitions(lacking), strings.Join(topics.topics(), " --topic "))
+}
+
 // savedSkips is the file of 'groups seek --save'. It is on disk before any offset changes, and is only ever widened, so
 // that the file and the group together cover every offset wherever the command is interrupted.
 //
@@ -50,18 +78,14 @@ type savedSkips struct {
 	file rangefile.File
 	// added has the ranges of this seek.
 	added rangefile.Ranges
-	// stillness is why the group reads nothing of them, if it does not.
-	stillness preflight.Stillness
 }
 
 // saveSkips saves what the changes are going to skip. In a dry run, it only prints what it would save.
-func (k *kafkaClient) saveSkips(
-	ctx context.Context, c *subcommand.Invocation, changes []change, stillness preflight.Stillness,
-) (*savedSkips, error) {
+func (k *kafkaClient) saveSkips(ctx context.Context, c *subcommand.Invocation, changes []change) (*savedSkips, error) {
 	if !c.IsSet("save") {
 		return nil, nil
 	}
-	s := &savedSkips{invocation: c, logs: map[group.Partition]rangefile.Range{}, stillness: stillness}
+	s := &savedSkips{invocation: c, logs: map[group.Partition]rangefile.Range{}}
 	if err := s.readLogs(ctx, k, changes); err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
 	}
@@ -74,7 +98,7 @@ func (k *kafkaClient) saveSkips(
 	if err := refuseFinished(c.String("save"), added); err != nil {
 		return nil, exit.UsageError(fmt.Errorf("--save: %w; choose a new name for the file. No offset was changed", err))
 	}
-	isCompacted := s.warnOfCompaction(ctx, k, added.Ranges)
+	s.warnOfCompaction(ctx, k, added.Ranges)
 	file, err := widen(c.String("save"), added)
 	if err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
@@ -89,9 +113,6 @@ func (k *kafkaClient) saveSkips(
 	phrase.Fprintf(c.Stdout, "%s the offsets of %s to %s%s.\n",
 		verb, describeRanges(added.Ranges), c.String("save"), besides)
 	if !c.Bool("execute") {
-		if isCompacted && !skipsNamedRecord(c, len(s.logs)) {
-			s.printStepsByKey(ctx, k)
-		}
 		return nil, nil
 	}
 
@@ -119,20 +140,19 @@ func refuseFinished(path string, added rangefile.File) error {
 	return nil
 }
 
-// warnOfCompaction warns of the topics that need a backfill by key, and reports whether there are any. A login that
-// cannot see that gets no warning.
-func (s *savedSkips) warnOfCompaction(ctx context.Context, k *kafkaClient, ranges rangefile.Ranges) bool {
+// warnOfCompaction warns of the topics whose backfill would be refused. A login that cannot see that gets no warning.
+func (s *savedSkips) warnOfCompaction(ctx context.Context, k *kafkaClient, ranges rangefile.Ranges) {
 	if ranges.Count() == 0 {
-		return false
+		return
 	}
 	cleanups, _ := preflight.ReadCleanups(ctx, k.Kafka, ranges.Topics())
-	compacted := slices.DeleteFunc(ranges.Topics(), func(topic string) bool { return !cleanups[topic].IsCompacted })
-
-	for _, topic := range compacted {
-		phrase.Fprintf(s.invocation.Stderr, "warning: --save: topic %s is compacted, so a backfill refuses it without "+
-			"--by-key or --allow-compacted: an old record could overwrite a newer one\n", topic)
+	for _, topic := range ranges.Topics() {
+		if cleanups[topic].IsCompacted {
+			phrase.Fprintf(s.invocation.Stderr, "warning: --save: topic %s is compacted, so a backfill of this file needs "+
+				"--allow-compacted: an old record could overwrite a newer one. To keep each key in order, do not seek, "+
+				"but use 'backfill --group %s --by-key'\n", topic, phrase.ShellQuote(s.invocation.Args[0]))
+		}
 	}
-	return len(compacted) > 0
 }
 
 // isInContainer reports whether the command runs in our image, or in any that Kubernetes, Docker or Podman has started.
@@ -188,7 +208,7 @@ func (s *savedSkips) readLogs(ctx context.Context, k *kafkaClient, changes []cha
 }
 
 func (s *savedSkips) skippedBy(changes []change) rangefile.File {
-	file := rangefile.File{Group: s.invocation.Args[0], Note: datedNote("skipped by groups seek")}
+	file := rangefile.File{Group: s.invocation.Args[0], Note: datedNote(rangefile.SeekNote)}
 	for _, c := range changes {
 		r := s.logs[c.topicPartition()]
 		r.Start = max(r.Start, c.oldOffset)
@@ -221,15 +241,6 @@ func (s *savedSkips) widen(done []change) error {
 	return nil
 }
 
-// suggestsByKey reports whether the next step is a backfill by key. That needs a file that ends where the group stands
-// still. After a seek past a bad record, the user removes that record from the file, which then ends too early.
-func (s *savedSkips) suggestsByKey() bool {
-	if s == nil || s.file.Ranges.Count() == 0 {
-		return false
-	}
-	return s.stillness != preflight.Unchecked && !skipsNamedRecord(s.invocation, len(s.logs))
-}
-
 // printNextStep prints how to process the file.
 func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
 	if s == nil || s.file.Ranges.Count() == 0 {
@@ -244,9 +255,7 @@ func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
 		fmt.Fprintf(c.Stdout, "That file is in the container, so keep this copy:\n%s", s.file.Encode())
 	}
 
-	if s.suggestsByKey() {
-		s.printBackfillByKey(ctx, k)
-	} else if hasMore := s.warnOfBadRecord(); hasMore {
+	if hasMore := s.warnOfBadRecord(); hasMore {
 		k.printBackfillCommand(ctx, c, c.Stdout, c.String("save"))
 	}
 }

@@ -47,6 +47,9 @@ func groupsSeek(c *subcommand.Invocation) error {
 	}
 
 	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
+		if err := kafka.refuseUncommitted(ctx, c); err != nil {
+			return nil, err
+		}
 		wanted, err := kafka.seekPositions(ctx, c.Args[0], selected, target, skips)
 		skipsAhead := target.kind == byDistance && target.offset > 0
 		if skipsAhead && len(wanted) > 1 {

@@ -1,13 +1,12 @@
 package groups
 
 import (
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/urfave/cli/v2"
@@ -19,10 +18,7 @@ type selection []group.Target
 // topicFlags returns --topic and --all-topics. verb starts their help, and defaultText says what applies without them.
 func topicFlags(verb, defaultText string) []cli.Flag {
 	return []cli.Flag{
-		&cli.GenericFlag{
-			Name: "topic", Value: &subcommand.Values{}, DefaultText: defaultText,
-			Usage: verb + " `TOPIC[:PARTITION,…]`; may be repeated",
-		},
+		remote.TopicFlag(verb, defaultText),
 		&cli.BoolFlag{Name: "all-topics", Usage: "select all of the group's topics"},
 	}
 }
@@ -36,34 +32,7 @@ func parseSelection(c *subcommand.Invocation) (selection, error) {
 		return nil, c.UsageError("--all-topics contradicts --topic; remove one of them")
 	}
 
-	var s selection
-	for _, text := range *c.Generic("topic").(*subcommand.Values) {
-		if err := s.parse(text); err != nil {
-			return nil, c.UsageError(fmt.Sprintf("--topic %q %v", text, err))
-		}
-	}
-	return s, nil
-}
-
-// parse adds one value of --topic. A topic's name cannot contain a colon, comma, space or wildcard.
-func (s *selection) parse(text string) error {
-	topic, numbers, hasPartitions := strings.Cut(text, ":")
-	if topic == "" || strings.ContainsAny(topic, ", *?") {
-		return errors.New("must name a single topic; repeat the flag for more")
-	}
-	if !hasPartitions {
-		s.add(topic, group.AllPartitions)
-		return nil
-	}
-
-	for number := range strings.SplitSeq(numbers, ",") {
-		partition, err := strconv.ParseUint(number, 10, 31)
-		if err != nil {
-			return errors.New("must be TOPIC or TOPIC:PARTITION, with commas between partitions")
-		}
-		s.add(topic, int32(partition))
-	}
-	return nil
+	return remote.SelectedTopics(c)
 }
 
 func (s *selection) add(topic string, partition int32) {

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -20,6 +22,8 @@ import (
 const (
 	LogEnd   int64 = -1
 	LogStart int64 = -2
+	// LastStable is the end for a read_committed consumer. Unlike the others, it is not a value of the protocol.
+	LastStable int64 = math.MinInt64
 )
 
 // ListOffsetsTimeout is how long ListOffsets waits for a partition's leader.
@@ -61,7 +65,7 @@ func (k *Kafka) DescribeTopics(ctx context.Context, names []string) (kadm.TopicD
 type OffsetLookup func(topic string, partition int32) (int64, error)
 
 // ListOffsets asks the leaders of the topics for each partition's first offset at or after a timestamp, or else for its
-// end. The timestamp is in Unix milliseconds, or is LogStart or LogEnd.
+// end. The timestamp is in Unix milliseconds, or is LogStart, LogEnd or LastStable.
 func (k *Kafka) ListOffsets(ctx context.Context, timestamp int64, topics ...string) (OffsetLookup, error) {
 	return k.listOffsetsUntil(ctx, time.Now().Add(ListOffsetsTimeout), timestamp, topics)
 }
@@ -175,6 +179,10 @@ func lookupIn(response kmsg.Response, endOf OffsetLookup) OffsetLookup {
 func listOffsetsRequest(timestamp int64, partitions kadm.TopicsSet) *kmsg.ListOffsetsRequest {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.TimeoutMillis = int32(timestampLookupTimeout.Milliseconds())
+	if timestamp == LastStable {
+		timestamp = LogEnd
+		req.IsolationLevel = lag.ReadCommitted
+	}
 	for name, indexes := range partitions {
 		topic := kmsg.ListOffsetsRequestTopic{Topic: name}
 		for index := range indexes {

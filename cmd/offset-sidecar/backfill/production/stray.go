@@ -1,7 +1,3 @@
-// Package production watches the real group for a copy of the application that has ignored its worker's address.
-//
-// Such a copy shows as a new member from this host. In a pod, the host is the pod. The watch cannot see it if the login
-// may not describe the group, or if the address is translated on the way to the broker.
 package production
 
 import (
@@ -16,6 +12,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
+
+// A copy of the application that has ignored its worker's address shows as a new member from this host. In a pod, the host
+// is the pod. The watch cannot see it if the login may not describe the group, or if the address is translated on the way
+// to the broker.
 
 const (
 	watchInterval = 250 * time.Millisecond
@@ -66,8 +66,7 @@ func newLocalMembers(before, now []remote.Member, own []netip.Addr) (found []rem
 	for _, m := range now {
 		isLocal := slices.Contains(own, addressOf(m).Unmap().WithZone(""))
 		isOld := slices.ContainsFunc(before, func(old remote.Member) bool { return old.ID == m.ID })
-		isPlaceholder := len(remote.ClaimingClusters([]remote.Member{m})) > 0
-		if isLocal && !isOld && !isPlaceholder {
+		if isLocal && !isOld && !isPlaceholder(m) {
 			found = append(found, m)
 		}
 	}

@@ -1,0 +1,156 @@
+package production
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+)
+
+// AddressFlags name a sidecar through which a backfill by key reaches its group.
+var AddressFlags = []cli.Flag{
+	&cli.StringFlag{
+		Name: "bootstrap", DefaultText: "--upstream",
+		Usage: "with --by-key, reach the group through the sidecar at `HOST:PORT`, as a claimed group and private offsets need",
+	},
+	&cli.StringFlag{Name: "command-config", Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --bootstrap"},
+}
+
+// Client reads one group.
+type Client struct {
+	*remote.Kafka
+	Group string
+	// Address has the flags with which a 'groups' subcommand reaches the same server.
+	Address []string
+	// MayBeSidecar is unset if the server is known to be a broker.
+	MayBeSidecar bool
+}
+
+// Connect connects to --bootstrap if that is set, and otherwise to --upstream.
+func Connect(ctx context.Context, c *subcommand.Invocation, config *settings.Config, id string) (*Client, error) {
+	addr := c.String("bootstrap")
+	if addr == "" {
+		k, err := preflight.Connect(ctx, config)
+		return AtUpstream(k, config, id), err
+	}
+
+	k, err := remote.ConnectWithFile(ctx, c, "--bootstrap", addr)
+	if err != nil {
+		return nil, err
+	}
+	return &Client{Kafka: k, Group: id, Address: addressArgs(addr, c.String("command-config")), MayBeSidecar: !k.ProbeForBroker(ctx)}, nil
+}
+
+// AtUpstream returns a client that shares a connection to --upstream.
+func AtUpstream(k *remote.Kafka, config *settings.Config, id string) *Client {
+	var loginFile string
+	if config.IsSet("upstream-config") {
+		loginFile = config.Origins["upstream-config"].Value
+	}
+	return &Client{Kafka: k, Group: id, Address: addressArgs(strings.Join(config.Upstream.Seeds, ","), loginFile)}
+}
+
+func addressArgs(addr, loginFile string) []string {
+	if loginFile == "" {
+		return []string{"--bootstrap", addr}
+	}
+	return []string{"--bootstrap", addr, "--command-config", loginFile}
+}
+
+// State is a snapshot of a group.
+type State struct {
+	Group     string
+	Offsets   map[group.Partition]int64
+	Consumers []remote.Member
+	// Claims has the sidecar clusters with a placeholder member. That hides whether they have consumers.
+	Claims []string
+	Pauses group.Pauses
+
+	// IsCoordinated is set if the snapshot comes from the sidecars that coordinate the group. Holding then has the consumers
+	// that may still read a paused partition.
+	IsCoordinated bool
+	Holding       []group.MemberName
+
+	address []string
+}
+
+// Read returns the group's state.
+func (c *Client) Read(ctx context.Context) (*State, error) {
+	members, err := c.Members(ctx, kadm.ListedGroup{Group: c.Group})
+	if err != nil {
+		return nil, err
+	}
+	s := &State{Group: c.Group, Offsets: map[group.Partition]int64{}, Claims: remote.ClaimingClusters(members), address: c.Address}
+	s.Consumers = slices.DeleteFunc(members, isPlaceholder)
+
+	// The offsets come after the members, because a member commits before it leaves.
+	offsets, err := lookup.FetchOffsets(ctx, c.Raw, c.Group)
+	if err != nil {
+		return nil, c.WrapErr("fetching offsets of group "+phrase.Group(c.Group), err)
+	}
+	for _, o := range offsets {
+		switch {
+		case o.Offset >= 0:
+			s.Offsets[o.Partition] = o.Offset
+		case o.Partition == group.PauseCopyPartition:
+			// A copy that is empty or unreadable shows no pause.
+			var control group.Control
+			_ = json.Unmarshal([]byte(o.Metadata), &control)
+			s.Pauses = control.Pauses
+		}
+	}
+
+	if c.MayBeSidecar {
+		err = c.readControl(ctx, s)
+	}
+	return s, err
+}
+
+func isPlaceholder(m remote.Member) bool { return len(remote.ClaimingClusters([]remote.Member{m})) > 0 }
+
+// readControl adds what the sidecars know of the group's pauses, if they coordinate it.
+func (c *Client) readControl(ctx context.Context, s *State) error {
+	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
+	defer cancel()
+	what := "reading the pauses of group " + phrase.Group(c.Group)
+	response, err := c.Raw.AskSeed(ctx, command.ControlRequest(c.Group, nil, true))
+	if err != nil {
+		return c.WrapErr(what, err)
+	}
+
+	for _, result := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
+		code := kerr.ErrorForCode(result.ErrorCode)
+		if kerr.IsRetriable(code) {
+			return c.WrapErr(what, code)
+		}
+		if code != nil || result.ErrorMessage == nil {
+			continue
+		}
+
+		// The response has no field for a result, so a sidecar puts the state into the error message.
+		described := group.Description{Control: &group.Control{}}
+		if err := json.Unmarshal([]byte(*result.ErrorMessage), &described); err != nil {
+			return fmt.Errorf("%s: %w", what, err)
+		}
+		s.IsCoordinated = true
+		if described.Control != nil {
+			s.Pauses = described.Control.Pauses
+			s.Holding = described.Control.Holding
+		}
+	}
+	return nil
+}

@@ -1,0 +1,85 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/urfave/cli/v2"
+)
+
+func advanceCommand(p *subcommand.Program) *cli.Command {
+	cmd := p.NewCommand("advance GROUP TOPIC:PARTITION:FIRST-LAST…",
+		"move a stopped group past the offsets that a backfill by key has finished (dry run without --execute)",
+		groupsAdvance, addressFlags(), audit.Flags(), liveFlags())
+	cmd.Description = "'wait-job' and 'backfill' print this command. It moves the group only if that is still at the first\n" +
+		"offset of every range, and has no members. With --live, members are accepted if those partitions are paused."
+	return cmd
+}
+
+// groupsAdvance implements 'groups advance'.
+func groupsAdvance(c *subcommand.Invocation) error {
+	spans, err := parseSpans(c)
+	if err != nil {
+		return err
+	}
+	if err := checkLiveFlags(c); err != nil {
+		return err
+	}
+
+	var state *production.State
+	positions := func(ctx context.Context, kafka *kafkaClient, _ *skipped) (wanted []position, err error) {
+		if state, err = kafka.productionClient(ctx, c).Read(ctx); err != nil {
+			return nil, err
+		}
+		if err := checkAdvance(state, spans); err != nil {
+			return nil, err
+		}
+		for _, r := range spans {
+			wanted = append(wanted, position{Group: c.Args[0], Topic: r.Topic, Partition: r.Partition, Offset: r.Stop})
+		}
+		return wanted, nil
+	}
+	if err := resetGroup(c, c.Args[0], fromTarget, positions); err != nil || !c.Bool("execute") {
+		return err
+	}
+	fmt.Fprint(c.Stdout, state.DescribeNextStep(spans, nil))
+	return nil
+}
+
+func parseSpans(c *subcommand.Invocation) (spans rangefile.Ranges, err error) {
+	if len(c.Args) < 2 {
+		return nil, c.UsageError("expected GROUP, and at least one range")
+	}
+	for _, text := range c.Args[1:] {
+		r, err := rangefile.ParseArgument(text)
+		if err != nil {
+			return nil, c.UsageError(fmt.Sprintf("%q: %v", text, err))
+		}
+		spans = append(spans, r)
+	}
+	if len(spans.Spans()) < len(spans) {
+		return nil, c.UsageError("expected at most one range for each partition")
+	}
+	return spans, nil
+}
+
+// checkAdvance returns an error unless the group is stopped at the starts of spans. A partition may also be at its stop,
+// where an earlier attempt has left it.
+func checkAdvance(state *production.State, spans rangefile.Ranges) error {
+	// The commit itself refuses members without --live, and a claim.
+	condition := production.Condition{AssumesPaused: true}
+	for _, r := range spans {
+		if state.Offsets[group.Partition{Topic: r.Topic, Index: r.Partition}] != r.Stop {
+			condition.Spans = append(condition.Spans, r)
+		}
+	}
+	if err := condition.Check(state); err != nil {
+		return fmt.Errorf("%w. No offset was changed, so the group processes the rest of those ranges by itself", err)
+	}
+	return nil
+}
