@@ -82,11 +82,12 @@ offset-sidecar groups import offsets.csv --group billing --execute`,
 # Move a running group to its newest records, and process the backlog with four copies of the application
 offset-sidecar groups seek analytics --all-topics --to latest --live --save gap.json --execute
 offset-sidecar backfill gap.json --upstream kafka:9092 --workers 4 --execute -- ./app
-# Process a backlog with 16 copies, and keep each key in order
-offset-sidecar groups pause billing --execute &&
-offset-sidecar groups seek billing --all-topics --to latest --live --save gap.json --execute &&
-offset-sidecar backfill gap.json --by-key --upstream kafka:9092 --workers 16 --execute -- ./app &&
-offset-sidecar groups resume billing --execute`,
+# Process the backlog of a stopped group with 16 copies, keep each key in order, and then move the group
+offset-sidecar backfill --group billing --by-key --upstream kafka:9092 --workers 16 --execute -- ./app`,
+
+	"wait-job": `
+# Create the Job that 'manifest --backfill' has printed, and wait for its result
+kubectl create -f job.yaml && offset-sidecar wait-job -f job.yaml`,
 
 	"trace": `
 # Trace the group for a minute; the sidecars need OTEL_EXPORTER_OTLP_ENDPOINT
@@ -130,7 +131,7 @@ offset-sidecar recover --data-dir DIR --execute`,
 var advice = map[string]string{
 	"backfill": `
 Without --by-key, an old record can be processed after a newer one with the same key. With it, each key stays in
-order, and the group must stay paused until the backfill has succeeded. Stop a group without sidecars instead.
+order. Stop the group's consumers for that. The group moves last, so starting them again never skips a record.
 A failure repeats records. Do not backfill an application that ignores offsets below the highest that it has
 stored: it would drop records.
 

@@ -5,7 +5,7 @@
 //
 //	subcommand   declares subcommands, their flags and their help
 //	ctl/...      the operators' subcommands, such as 'groups', 'status', 'doctor' and 'adopt', and their clients
-//	backfill     'backfill' and 'worker'
+//	backfill     'backfill', 'wait-job' and 'worker'
 //	manifest     'manifest'
 //	demo         the shop of 'dev --demo'
 //	sidecartest  for tests: the program and whole clusters in the test's process
@@ -20,6 +20,7 @@ import (
 	"syscall"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/job"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/groups"
@@ -62,6 +63,7 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 		subcommand.Section("Diagnose and control consumer groups",
 			groups.Command(p),
 			backfill.Command(p),
+			job.Command(p),
 			p.NewCommand("trace GROUP [TIME]",
 				"trace every request of a group for a limited time, regardless of sampling",
 				local.Trace, subcommand.Flags("run", "admin"))),

@@ -1,0 +1,132 @@
+package job
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/urfave/cli/v2"
+)
+
+// cluster is a kubectl that prints a file for each kind of object.
+type cluster struct {
+	*testing.T
+	dir string
+	out syncbuf.Buffer
+}
+
+func newCluster(t *testing.T) *cluster {
+	c := &cluster{T: t, dir: t.TempDir()}
+	t.Setenv("PATH", c.dir+":"+os.Getenv("PATH"))
+	c.set("kubectl", fmt.Sprintf("#!/bin/sh\ncat %s/${2%%/*}\n", c.dir))
+
+	ranges := rangefile.File{Group: "billing", Ranges: rangefile.Ranges{{Topic: "orders", Start: 10, Stop: 50}}}
+	quoted, _ := json.Marshal(string(ranges.Encode()))
+	c.set("configmap", fmt.Sprintf(`{"data": {"ranges.json": %s}}`, quoted))
+	c.set("pods", "")
+	return c
+}
+
+func (c *cluster) set(name, content string) {
+	path := filepath.Join(c.dir, name)
+	if err := os.WriteFile(path+".new", []byte(content), 0o700); err != nil {
+		c.Fatal(err)
+	}
+	if err := os.Rename(path+".new", path); err != nil {
+		c.Fatal(err)
+	}
+}
+
+func (c *cluster) setJob(split, status string) {
+	c.set("job", fmt.Sprintf(`{"kind": "Job", "metadata": {"name": "j", "labels": {%q: "j"}}, "status": {%s},
+		"spec": {"completions": 4, "template": {"spec": {"initContainers": [
+			{"name": "offset-sidecar-check", "args": ["--parts=4", "--upstream=kafka:9092", %q]}]}}}}`, label, status, split))
+}
+
+func (c *cluster) setPod(metadata, status string) {
+	c.set("pods", fmt.Sprintf(`{"kind": "List", "items": [{"spec": {"nodeName": "n1"}, "status": {%s},
+		"metadata": {%s "annotations": {"batch.kubernetes.io/job-completion-index": "1"}}}]}`, status, metadata))
+}
+
+func (c *cluster) waitJob(flags ...string) int {
+	p := &subcommand.Program{
+		Subcommands: func(p *subcommand.Program) []*cli.Command { return []*cli.Command{Command(p)} },
+		Stdout:      &c.out, Stderr: &c.out, Lookup: os.LookupEnv, Environ: os.Environ,
+	}
+	return p.Run(append([]string{"offset-sidecar", "wait-job", "j"}, flags...))
+}
+
+func (c *cluster) expect(code, wantCode int, want string) {
+	c.Helper()
+	if code != wantCode || !strings.Contains(c.out.String(), want) {
+		c.Errorf("exit code %d, want %d and %q:\n%s", code, wantCode, want, c.out.String())
+	}
+}
+
+const (
+	byKey    = "--by-key=true"
+	byOffset = "--slice-partitions"
+	complete = `"conditions": [{"type": "Failed", "status": "False"}, {"type": "Complete", "status": "True"}]`
+	failed   = `"conditions": [{"type": "Failed", "status": "True"}], "completedIndexes": "0,2-3"`
+)
+
+func TestOnlyACompleteJobByKeyGetsTheCommandThatMovesTheGroup(t *testing.T) {
+	c := newCluster(t)
+	c.setJob(byKey, failed)
+	c.setPod("", `"phase": "Failed", "containerStatuses": [{"name": "offset-sidecar-wait",
+		"state": {"terminated": {"exitCode": 4, "message": "running\noffset-sidecar: group billing has members\n"}}}]`)
+	c.expect(c.waitJob(), 1, "Part 1: group billing has members\n")
+	c.setJob(byOffset, complete)
+	c.expect(c.waitJob(), 0, "Complete")
+	cmdtest.AssertLacks(t, c.out.String(), "advance")
+
+	c.setJob(byKey, complete)
+	c.expect(c.waitJob(), 0, "groups advance billing orders:0:10-49 --bootstrap kafka:9092 --execute\n")
+}
+
+func TestUnfinishedPartsOfAJobByOffsetAreSaved(t *testing.T) {
+	c := newCluster(t)
+	c.setJob(byOffset, failed)
+	path := filepath.Join(t.TempDir(), "rest.json")
+	c.expect(c.waitJob("--unfinished", path), 1, "has failed")
+
+	file, err := rangefile.Read(path)
+	if want := (rangefile.Ranges{{Topic: "orders", Start: 20, Stop: 30}}); err != nil || !slices.Equal(file.Ranges, want) {
+		t.Errorf("got %v (%v), want %v", file.Ranges, err, want)
+	}
+}
+
+func TestPartThatHasLostItsNodeIsNamedWithTheTaint(t *testing.T) {
+	for name, lose := range map[string]func(*cluster){
+		"the node is not ready": func(c *cluster) {
+			c.setPod("", `"phase": "Running"`)
+			c.set("nodes", `{"metadata": {"name": "n1"}, "status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}`)
+		},
+		"nodes cannot be read, and the pod does not end": func(c *cluster) {
+			c.setPod(`"deletionTimestamp": "2020-01-01T00:00:00Z",`, `"phase": "Running"`)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t)
+			c.setJob(byKey, `"active": 1`)
+			lose(c)
+			code := make(chan int)
+			go func() { code <- c.waitJob() }()
+			wait.For(t, "the taint is printed", func() bool {
+				return strings.Contains(c.out.String(), "kubectl taint nodes n1 "+outOfService)
+			})
+
+			c.set("job", "")
+			c.expect(<-code, 1, "was deleted")
+		})
+	}
+}

@@ -1,0 +1,141 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// reportResult prints the next step after a Job that has ended. It returns an error if the Job has failed.
+func (w *waiter) reportResult(ctx context.Context) error {
+	_, isByKey := w.job.workerFlag("by-key")
+	failed := w.job.condition("Failed")
+	if failed == nil {
+		fmt.Fprintf(w.invocation.Stdout, "Complete: every record of Job %s was delivered and committed.\n", w.job.Metadata.Name)
+		if isByKey {
+			return w.printAdvance(ctx)
+		}
+		return nil
+	}
+
+	w.printCauses(ctx)
+	err := fmt.Errorf("the Job %s has failed (%s): %s", w.job.Metadata.Name, failed.Reason, failed.Message)
+	switch {
+	case isByKey:
+		return fmt.Errorf("%w\nIt has not moved the group. Delete it, and then create it again or start production: "+
+			"neither skips a record", err)
+	case w.invocation.IsSet("unfinished"):
+		return errors.Join(err, w.saveUnfinished(ctx, w.invocation.String("unfinished")))
+	}
+	return fmt.Errorf("%w\nFor a range file with only its unfinished parts, repeat this command with --unfinished FILE", err)
+}
+
+// readRanges returns the file that the Job's pods have read.
+func (w *waiter) readRanges(ctx context.Context) (rangefile.File, error) {
+	name := "configmap/" + w.job.Metadata.Labels[label]
+	found, err := w.getBeside(ctx, w.job, name)
+	if err != nil || len(found) == 0 {
+		return rangefile.File{}, cmp.Or(err, fmt.Errorf("the Job's %s is gone, so its ranges are unknown", name))
+	}
+	return rangefile.Parse(name, []byte(found[0].Data["ranges.json"]))
+}
+
+// printAdvance prints the command that moves the group past a Job by key.
+func (w *waiter) printAdvance(ctx context.Context) error {
+	file, err := w.readRanges(ctx)
+	if err != nil {
+		return err
+	}
+	brokers, _ := w.job.workerFlag("upstream")
+	if brokers == "" || strings.Contains(brokers, "$(") {
+		brokers = "BROKER:PORT"
+	}
+
+	args := append(production.AdvanceArgs(file.Group, file.Ranges.Spans()), "--bootstrap", brokers)
+	if _, needsLogin := w.job.workerFlag("upstream-config"); needsLogin {
+		args = append(args, "--command-config", "client.properties")
+	}
+	fmt.Fprintf(w.invocation.Stdout, "Now move group %s past them, or it processes them again. If its sidecars are running, "+
+		"use the address of one, and add --live if it has members.\n  %s\n",
+		phrase.Group(file.Group), production.CommandLine(append(args, "--execute")...))
+	return nil
+}
+
+// printCauses prints the last words of the Job's own containers that have failed, or else why Kubernetes has ended the pod.
+func (w *waiter) printCauses(ctx context.Context) {
+	pods, err := w.podsOf(ctx, w.job)
+	if err != nil {
+		w.printOnce(fmt.Sprint("Warning: ", err))
+	}
+	for _, pod := range pods {
+		if pod.Status.Phase != "Failed" || w.isComplete(pod.part()) {
+			continue
+		}
+		cause := cmp.Or(pod.Status.Message, "see 'kubectl describe pod "+pod.Metadata.Name+"'")
+		for _, container := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
+			end := container.State.Terminated
+			if strings.HasPrefix(container.Name, "offset-sidecar-") && end.ExitCode != 0 && end.Message != "" {
+				cause = lastError(end.Message)
+			}
+		}
+		w.printOnce(fmt.Sprintf("Part %s: %s", pod.part(), cause))
+	}
+}
+
+// lastError returns the error at the end of a container's output.
+func lastError(output string) string {
+	const prefix = "offset-sidecar: "
+	if at := strings.LastIndex(output, prefix); at >= 0 {
+		output = output[at+len(prefix):]
+	}
+	return strings.TrimSpace(output)
+}
+
+// isComplete reports whether a part is in the Job's list of completed indexes, such as "1,3-5".
+func (w *waiter) isComplete(part string) bool {
+	index, err := strconv.Atoi(part)
+	for interval := range strings.SplitSeq(w.job.Status.CompletedIndexes, ",") {
+		firstText, lastText, _ := strings.Cut(interval, "-")
+		first, firstErr := strconv.Atoi(firstText)
+		last, lastErr := strconv.Atoi(cmp.Or(lastText, firstText))
+		if cmp.Or(err, firstErr, lastErr) == nil && first <= index && index <= last {
+			return true
+		}
+	}
+	return false
+}
+
+// saveUnfinished writes a range file with the parts that a Job by offset has not completed.
+func (w *waiter) saveUnfinished(ctx context.Context, path string) error {
+	file, err := w.readRanges(ctx)
+	if err != nil {
+		return err
+	}
+	text, _ := w.job.workerFlag("parts")
+	count, err := strconv.Atoi(text)
+	if err != nil || count < 1 {
+		return errors.New("--unfinished: the Job does not show its number of parts; repeat its whole range file")
+	}
+
+	var unfinished rangefile.Ranges
+	for index, ranges := range file.Ranges.Slice(count) {
+		if !w.isComplete(strconv.Itoa(index)) {
+			unfinished = unfinished.Union(ranges)
+		}
+	}
+	file.Ranges = unfinished
+	file.Note = "unfinished by Job " + w.job.Metadata.Name + " (" + w.job.Metadata.UID + ")"
+	if _, err := rangefile.Add(path, file); err != nil {
+		return fmt.Errorf("--unfinished: %w", err)
+	}
+	fmt.Fprintf(w.invocation.Stdout, "Saved the unfinished parts to %s: %v.\n", path, unfinished)
+	return nil
+}
