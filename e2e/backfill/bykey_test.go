@@ -6,14 +6,9 @@ import (
 	"cmp"
 	"fmt"
 	"os/exec"
-	"path/filepath"
-	"regexp"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -29,11 +24,11 @@ func keyed(n int) (values []string) {
 	return values
 }
 
-// moveGroupToEnd commits the file's last stops, as 'groups seek --save' does.
-func (s *scene) moveGroupToEnd() {
+// moveGroupToStart commits the file's first starts.
+func (s *scene) moveGroupToStart() {
 	var offsets kadm.Offsets
 	for _, r := range s.ranges.Spans() {
-		offsets.AddOffset(r.Topic, r.Partition, r.Stop, -1)
+		offsets.AddOffset(r.Topic, r.Partition, r.Start, -1)
 	}
 	admin := s.admin()
 	wait.NoError(s, func() error { return admin.CommitAllOffsets(s.Context(), s.name, offsets) })
@@ -128,7 +123,7 @@ func TestEveryClientKeepsEachKeyInOrder(t *testing.T) {
 	s.addRange(1, 0, 120)
 	s.addRange(2, 10, 255)
 	s.addRange(3, 1, 701)
-	s.moveGroupToEnd()
+	s.moveGroupToStart()
 
 	forEachClient(s, (*scene).expectExactByKey)
 }
@@ -139,7 +134,7 @@ func TestReadCommittedGetsOnlyCommittedRecordsByKey(t *testing.T) {
 	s := newScene(t, rig.SharedLiveKafka(t), 1)
 	s.transact(0, kgo.TryAbort, kgo.TryCommit, kgo.TryAbort, kgo.TryCommit, kgo.TryAbort)
 	s.addRange(0, 10, 255)
-	s.moveGroupToEnd()
+	s.moveGroupToStart()
 
 	p := s.start(withEnv(s.driver(rig.AllWorkers()["java-eager-auto"]), "E2E_ISOLATION=read_committed"),
 		"--by-key", "--workers", "2", "--retries", "0")
@@ -151,160 +146,17 @@ func TestReadCommittedGetsOnlyCommittedRecordsByKey(t *testing.T) {
 
 func TestEveryClientFinishesCompactedRangesByKey(t *testing.T) {
 	s := compactedScene(t)
-	s.moveGroupToEnd()
+	s.moveGroupToStart()
 	forEachClient(s, (*scene).expectExactByKey)
 }
 
 func TestApplicationWithItsOwnPositionGetsNoRecordByKey(t *testing.T) {
 	t.Parallel()
 	s := simpleScene(t)
-	s.moveGroupToEnd()
+	s.moveGroupToStart()
 	p := s.start(withEnv(s.app("seeks-to-stored"), "STORED_OFFSET=20"), "--by-key", "--workers", "2")
-	s.expect(p, 1, "keeps its own position", "--topic "+s.name+":0 --to 20")
+	s.expect(p, 1, "keeps its own position", "was not moved")
 	if counts, _ := reads(p); len(counts) > 0 {
 		t.Errorf("it has processed %d records", len(counts))
 	}
-}
-
-// production is a scene whose group runs behind a sidecar. The scene's ranges are the whole topic.
-type production struct {
-	*scene
-	sidecar  *lab.Sidecar
-	consumer *lab.Process
-}
-
-func startProduction(t *testing.T, records int) *production {
-	p := &production{scene: newScene(t, rig.SharedLiveKafka(t), 1)}
-	p.produce(0, keyed(records))
-	p.ranges = rangefile.Ranges{{Topic: p.name, Stop: int64(records)}}
-	rig.SeedOffset(t, p.admin(), p.name, 0, p.name)
-
-	p.sidecar = rig.StartSidecar(t, p.kafka)
-	p.consumer = rig.StartBackground(t, "production", withEnv(p.app("plain"), "KAFKA_BOOTSTRAP_SERVERS="+p.sidecar.Addr()))
-	p.await(p.consumer, "read ")
-	return p
-}
-
-// groups runs a subcommand of 'groups' at the sidecar.
-func (p *production) groups(args ...string) {
-	p.Helper()
-	p.expect(p.command([]string{"OFFSET_SIDECAR_LISTEN=" + p.sidecar.Addr()}, append([]string{"groups"}, args...)...), 0)
-}
-
-func (p *production) follow(heading string, replacements ...string) *lab.Process {
-	replacements = append(replacements, "--workers 16", "--workers 3",
-		"offset-sidecar groups", "OFFSET_SIDECAR_LISTEN="+p.sidecar.Addr()+" offset-sidecar groups")
-	return p.followGuide(heading, map[string]string{}, replacements...)
-}
-
-// awaitNewRecords checks that production reads again.
-func (p *production) awaitNewRecords() {
-	p.produce(0, keyed(batchSize))
-	p.ranges[0].Stop += batchSize
-	wait.For(p, "production to read the newest record", func() bool {
-		counts, _ := reads(p.consumer)
-		return counts[p.records[len(p.records)-1]] > 0
-	})
-}
-
-func TestGuideKeepsEachKeyInOrderWithProduction(t *testing.T) {
-	t.Parallel()
-	p := startProduction(t, 9000)
-	p.expect(p.command(nil, "backfill", p.writeWholeFile(), "--by-key", "--force", "--upstream", p.kafka.Addrs()), 0,
-		"would be refused", "groups pause")
-
-	guide := p.follow("Keeping each key in order")
-	p.expect(guide, 0, "--by-key can keep each key in order", "while production stood still", "Now resume the group", "Resumed")
-	if counts, _ := reads(guide); len(counts) == 0 {
-		t.Fatal("production has left nothing for the workers")
-	}
-	p.awaitNewRecords()
-	p.checkOrder(p.consumer, guide)
-}
-
-// writeWholeFile returns a range file of its own with the scene's ranges.
-func (p *production) writeWholeFile() string {
-	path := filepath.Join(p.TempDir(), "whole.json")
-	rig.Check(p.T, rangefile.Write(path, rangefile.File{Group: p.name, Ranges: p.ranges}))
-	return path
-}
-
-func TestGuideReplaysInOrderAfterABadRelease(t *testing.T) {
-	t.Parallel()
-	p := startProduction(t, 500)
-	admin := rig.NewAdmin(t, p.sidecar.Addr())
-	rig.WaitOffset(t, admin, p.name, p.name, 500)
-	release := time.Now()
-	p.produce(0, keyed(1000))
-	p.ranges[0].Stop = 1500
-	rig.WaitOffset(t, admin, p.name, p.name, 1500)
-
-	guide := p.follow("A fast replay after a bad release", "14:05", release.Format(time.RFC3339Nano))
-	p.expect(guide, 0, "Done: 1,000 offsets", "Resumed")
-	replay := *p.scene
-	replay.ranges = rangefile.Ranges{{Topic: p.name, Start: 500, Stop: 1500}}
-	replay.checkOrder(guide)
-
-	p.awaitNewRecords()
-	p.checkOrder(p.consumer, guide)
-}
-
-func TestGuideKeepsEachKeyInOrderWithoutSidecars(t *testing.T) {
-	t.Parallel()
-	s := newScene(t, rig.SharedLiveKafka(t), 1)
-	s.produce(0, keyed(1000))
-	s.ranges = rangefile.Ranges{{Topic: s.name, Start: 100, Stop: 1000}}
-	rig.SeedOffset(t, s.admin(), s.name, 100, s.name)
-
-	guide := s.followGuide("Without sidecars", map[string]string{}, "--workers 16", "--workers 3")
-	s.expectExact(guide, "--by-key can keep each key in order", "Now start the consumers")
-	s.checkOrder(guide)
-}
-
-// The second seek adds the records that have arrived meanwhile to the file.
-func TestGuidesStepsCanBeRepeatedAfterAFailure(t *testing.T) {
-	t.Parallel()
-	p := startProduction(t, 6000)
-	failed := p.follow("Keeping each key in order", "./app", "false")
-	p.expect(failed, 1, "Either repeat this command")
-
-	p.produce(0, keyed(batchSize))
-	p.ranges[0].Stop += batchSize
-	repeated := p.follow("Keeping each key in order")
-	p.expect(repeated, 0, "Resumed")
-	p.awaitNewRecords()
-	p.checkOrder(p.consumer, repeated)
-}
-
-func TestGroupThatIsResumedHalfwayStopsTheWorkersAndThePrintedStepsRepairIt(t *testing.T) {
-	t.Parallel()
-	p := startProduction(t, 6000)
-	p.groups("pause", p.name, "--execute")
-	p.groups("seek", p.name, "--all-topics", "--to", "latest", "--live", "--save", p.path, "--execute")
-	launcher := p.start(p.app("plain"), "--by-key", "--workers", "2", "--rate", "20")
-	p.await(launcher, "read ")
-
-	p.groups("resume", p.name, "--execute")
-	p.expect(launcher, 1, "is not paused", "Order is no longer certain")
-	printed := regexp.MustCompile(`(?m)^  offset-sidecar groups (.* --execute)`).
-		FindAllStringSubmatch(strings.Join(launcher.Lines(), "\n"), -1)
-	if len(printed) != 2 {
-		t.Fatalf("want a seek and a resume:\n%s", launcher.Tail(10))
-	}
-	for _, command := range printed {
-		p.groups(strings.Fields(command[1])...)
-	}
-	p.awaitNewRecords()
-	p.checkOrder(p.consumer, launcher)
-}
-
-func TestStoppedGroupThatGetsAMemberStopsTheWorkers(t *testing.T) {
-	t.Parallel()
-	s := simpleScene(t)
-	s.moveGroupToEnd()
-	launcher := s.start(s.app("plain"), "--by-key", "--rate", "1")
-	s.await(launcher, "read ")
-
-	rig.StartBackground(t, "production", withEnv(s.app("plain"), "KAFKA_BOOTSTRAP_SERVERS="+s.kafka.Addrs()))
-	s.expect(launcher, 1, "has members", "Order is no longer certain", "--to 20 --bootstrap")
 }

@@ -22,7 +22,7 @@ func TestFetchMovesPastALeaderChangeByKey(t *testing.T) {
 	s.produce(0, values(1000))
 	s.produce(0, keyed(100))
 	s.addRange(0, 0, 1300)
-	s.moveGroupToEnd()
+	s.moveGroupToStart()
 
 	p := s.start(s.driver(rig.AllWorkers()["kafka-python-eager-auto"]),
 		"--by-key", "--workers", "2", "--retries", "0", "--stall-timeout", "30s", "--rate", "200")

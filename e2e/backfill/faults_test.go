@@ -169,7 +169,7 @@ func killAtRandom(t *testing.T, isByKey bool, draw func(*scene, *rand.Rand) *exe
 		s.produce(int32(partition), keyed(count))
 		s.addRange(int32(partition), random.Int64N(100), int64(count)-random.Int64N(100))
 	}
-	s.moveGroupToEnd()
+	s.moveGroupToStart()
 
 	var launchers []*lab.Process
 	launch := func() *lab.Process {
@@ -193,9 +193,9 @@ func killAtRandom(t *testing.T, isByKey bool, draw func(*scene, *rand.Rand) *exe
 	if isByKey {
 		s.awaitReads(launcher, 4000)
 		rig.Check(t, launcher.Signal(syscall.SIGINT))
-		s.expect(launcher, 1, "Either repeat this command")
+		s.expect(launcher, 1, "Moved group", "neither skips a record")
 		launcher = launch()
-		s.await(launcher, "Already done in an earlier run")
+		s.await(launcher, "Backfill of group")
 	}
 	var seen []int
 	for _, fault := range slices.Concat(random.Perm(4), random.Perm(4)) {

@@ -7,9 +7,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -25,7 +27,7 @@ func (s *scene) followGuide(heading string, more map[string]string, replacements
 	script, _, _ = strings.Cut(script, "```")
 	script = strings.NewReplacer(append(replacements,
 		"--upstream kafka:9092", "--upstream "+s.kafka.Addrs()+" --allow-listener --final-wait 2s",
-		"kafka:9092", s.kafka.Addrs(), "billing", s.name)...).Replace(script)
+		"kafka:9092", s.kafka.Addrs(), "billing", s.name, "orders", s.name)...).Replace(script)
 
 	binary, err := lab.Binary()
 	rig.Check(s.T, err)
@@ -47,7 +49,8 @@ func (s *scene) followGuide(heading string, more map[string]string, replacements
 	return rig.StartBackground(s.T, "guide", cmd)
 }
 
-func TestRehearsalProcessesAHundredRecords(t *testing.T) {
+func TestRehearsalProcessesAHundredRecordsOfEachPartition(t *testing.T) {
+	t.Parallel()
 	s := newScene(t, rig.SharedLiveKafka(t), 2)
 	for partition := range int32(2) {
 		s.produce(partition, values(300))
@@ -55,9 +58,19 @@ func TestRehearsalProcessesAHundredRecords(t *testing.T) {
 	}
 	p := s.followGuide("Rehearsing", map[string]string{})
 
-	s.ranges = s.ranges[:1]
-	s.ranges[0].Stop = 120
-	s.expectExact(p, "Done: 100 offsets")
+	s.ranges = s.ranges.First(100)
+	s.expectExact(p, "Done: 200 offsets", "only a rehearsal")
+}
+
+func TestRecordThatIsLeftOutCrashesNothing(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, rig.SharedLiveKafka(t), 1)
+	s.produce(0, slices.Concat(values(17), []string{"crash"}, values(22)))
+	s.addRange(0, 10, 40)
+	p := s.followGuide("Leaving out a record", map[string]string{})
+
+	s.ranges = s.ranges.Without(rangefile.Ranges{{Topic: s.name, Start: 17, Stop: 18}})
+	s.expectExact(p, "Done: 29 offsets")
 }
 
 // dockerStandIn needs no engine. Like Docker, it passes on only the variables that -e names. It refuses a container that

@@ -3,6 +3,7 @@
 package kubernetes
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -102,13 +103,13 @@ func TestBackfillJobNamesACrashAndWhatIsLeft(t *testing.T) {
 		return containsAll(out, "cannot parse the record")
 	})
 	a.expectFailure(job, "FailedIndexes")
-	logs, err := a.jobCommand(job, "--prefix", ".")
+	logs, err := a.jobCommand(job, "While the Job runs", ".")
 	check(t, err)
 	check(t, containsAll(logs, "may have crashed"))
 
 	dir := t.TempDir()
-	_, err = a.jobCommand(job, "rest.json", dir)
-	check(t, err)
+	_, err = a.jobCommand(job, "If the Job fails", dir)
+	check(t, containsAll(fmt.Sprint(err), "Part 0: ", "may have crashed", "Saved the unfinished parts"))
 	rest, err := os.ReadFile(dir + "/rest.json")
 	check(t, err)
 	if !a.backfillSucceeds(a.startBackfill(a.deployment(), string(rest), "--upstream", upstream, "--image", current.image)) {

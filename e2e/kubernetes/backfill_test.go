@@ -14,7 +14,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// These tests follow docs/guides/backfill.md.
+// These tests follow this page.
+const jobGuide = "guides/backfill-jobs.md"
 
 // startBackfill creates the Job for a workload and a range file, and returns it as KIND/NAME.
 func (a *app) startBackfill(workload, ranges string, flags ...string) string {
@@ -25,28 +26,28 @@ func (a *app) startBackfill(workload, ranges string, flags ...string) string {
 	return strings.Fields(a.run(yaml, "kubectl", "-n", a.namespace, "create", "-f", "-", "-o", "name"))[1]
 }
 
-// jobCommand runs the manual's command that contains a text, for a Job.
-func (a *app) jobCommand(job, text, dir string) (string, error) {
+// jobCommand runs the first command under a heading of the guide, for a Job.
+func (a *app) jobCommand(job, heading, dir string) (string, error) {
 	a.t.Helper()
-	blocks := slices.Concat(
-		a.pageBlocks("guides/backfill.md", "On Kubernetes"), a.pageBlocks("reference/backfills.md", "Failures of a Job"))
-	command := blocks[slices.IndexFunc(blocks, func(block string) bool { return strings.Contains(block, text) })]
-	command = strings.NewReplacer("NAME", filepath.Base(job), "kubectl", "kubectl -n "+a.namespace, "index=3", "index=0").
-		Replace(command)
+	command := strings.NewReplacer("NAME", filepath.Base(job)+" -n "+a.namespace, "offset-sidecar wait-job", current.path+" wait-job").
+		Replace(a.pageBlocks(jobGuide, heading)[0])
 	return a.tryFor(10*time.Minute, "", "env", "-C", dir, "bash", "-c", command)
 }
 
-// backfillSucceeds waits for a Job's result, and reports whether that is a success.
+// waitJob waits for a Job's result. The error has all the output.
+func (a *app) waitJob(job string) (stdout string, err error) {
+	a.t.Helper()
+	stdout, err = a.tryFor(10*time.Minute, "", current.path, "wait-job", job, "-n", a.namespace)
+	if err != nil && !strings.Contains(err.Error(), "has failed (") {
+		a.t.Fatal(err)
+	}
+	return stdout, err
+}
+
 func (a *app) backfillSucceeds(job string) bool {
 	a.t.Helper()
-	result, err := a.jobCommand(job, "until result", ".")
-	want := "Complete\n"
-	if err != nil {
-		want = "Failed\n"
-	}
-	if result != want {
-		a.t.Fatalf("the guide's command printed %q and returned %v", result, err)
-	}
+	_, err := a.waitJob(job)
+	a.t.Log("wait-job:", err)
 	return err == nil
 }
 
@@ -102,29 +103,39 @@ func (a *app) pauseUntilBehind() (production pod) {
 	return production
 }
 
-// saveBacklog runs the guide's commands in dir, for the application. It returns the range file that they write.
-func (a *app) saveBacklog(dir string, commands ...string) string {
-	a.t.Helper()
-	script := strings.NewReplacer(
+// followJobGuide returns a function that runs commands of the guide for the application, all in one directory.
+func (a *app) followJobGuide() func(commands ...string) {
+	shell := a.shell(a.t.TempDir())
+	adapt := strings.NewReplacer(
 		"deploy/billing", "deploy/"+a.name, "billing", a.namespace,
 		"deploy/analytics", "deploy/"+a.name, "analytics", a.namespace,
-		"--parts 16 --workers 16", "--parts 2 --workers 2 --rate 50",
-	).Replace(strings.Join(commands, "\n"))
-	a.shell(dir)(script, "cp $gap ranges.json")
+		"kafka:9092", upstream, "--replicas 3", "--replicas 1",
+		"--workers 16", "--workers 2 --rate 50", "--parts 16 --workers 4", "--parts 2 --rate 50",
+	)
+	return func(commands ...string) {
+		a.t.Helper()
+		shell(adapt.Replace(strings.Join(commands, "\n")))
+	}
+}
 
-	ranges, err := os.ReadFile(dir + "/ranges.json")
-	check(a.t, err)
-	return string(ranges)
+// createJob runs a block of the guide up to its wait for the Job. It returns the Job as KIND/NAME, and the rest of the block.
+func (a *app) createJob(follow func(...string), block string) (job, rest string) {
+	a.t.Helper()
+	at := strings.LastIndex(block, "&&")
+	follow(block[:at])
+	return strings.TrimSpace(a.kubectl("get", "jobs", "-o", "name")), block[at+len("&&"):]
 }
 
 func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
 	a := newApp(t)
 	production := a.pauseUntilBehind()
-	ranges := a.saveBacklog(t.TempDir(), a.pageBlocks("guides/backfill.md", "On Kubernetes")[0])
+	follow := a.followJobGuide()
+	blocks := a.pageBlocks(jobGuide, "Reading new records first")
+	follow(blocks[0], blocks[0])
 	a.groups(production, "resume")
 	wait.For(t, "new records come first", func() bool { return len(a.records.skipped()) > 900 })
 
-	job := a.startBackfill(a.kubectl("get", "deployment", a.name, "-o", "yaml"), ranges, "--parts=2", "--rate=50")
+	job, waitForJob := a.createJob(follow, blocks[1])
 	victim := a.busyWorker(job, "0")
 	if endpoints := a.kubectl("get", "endpointslices", "-o", "yaml"); strings.Contains(endpoints, "-backfill-") {
 		t.Errorf("a Service selects the Job's pods:\n%s", endpoints)
@@ -135,6 +146,7 @@ func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
 	if !a.backfillSucceeds(job) {
 		t.Fatal("the Job has failed")
 	}
+	follow(waitForJob)
 	a.expectFailedAttempts(job, "1")
 	if skipped := a.records.skipped(); len(skipped) > 0 {
 		t.Errorf("%d records were never processed", len(skipped))
@@ -144,29 +156,35 @@ func TestBackfillAfterJumpingToNewRecords(t *testing.T) {
 	}
 }
 
-func TestBackfillByKeyKeepsOrderWhileTheGroupIsPaused(t *testing.T) {
+func TestBackfillByKeyKeepsOrderAndMovesTheGroupLast(t *testing.T) {
 	a := newApp(t)
-	production := a.pauseUntilBehind()
-	dir := t.TempDir()
-	ranges := a.saveBacklog(dir, a.pageBlocks("guides/backfill.md", "A Job by key")...)
-	job := strings.Fields(a.kubectl("get", "-f", dir+"/job.yaml", "-o", "name"))[1]
+	a.pauseUntilBehind()
+	follow := a.followJobGuide()
+	blocks := a.pageBlocks(jobGuide, "Keeping each key in order")
+	job, waitForJob := a.createJob(follow, blocks[0])
 
 	a.kubectl("delete", "pod", a.busyWorker(job, "0").Metadata.Name)
-	if !a.backfillSucceeds(job) {
-		t.Fatal("the Job has failed")
-	}
+	result, err := a.waitJob(job)
+	check(t, err)
+	follow(waitForJob)
 	a.expectFailedAttempts(job, "1")
 
-	workload := a.kubectl("get", "deployment", a.name, "-o", "yaml")
-	if a.backfillSucceeds(a.startBackfill(workload, ranges, "--by-key", "--parts=1", "--image", released.image)) {
-		t.Fatal("an image without --by-key has succeeded")
-	}
+	lines := strings.Split(strings.TrimSpace(result), "\n")
+	advance := strings.Fields(lines[len(lines)-1])
+	check(t, containsAll(a.run("", current.path, advance[1:]...), "changed and verified", "groups resume"))
 
 	before := len(a.records.since(0))
-	a.groups(production, "resume")
+	follow(blocks[1], "kubectl rollout status deploy/billing")
+	wait.NoError(t, func() error {
+		_, err := a.sidecarCommand(a.pods()[0], "groups", "resume", a.namespace, "--execute")
+		return err
+	})
 	wait.For(t, "production reads on", func() bool { return len(a.records.since(before)) > 100 })
 	wait.For(t, "no record is skipped", func() bool { return len(a.records.skipped()) == 0 })
 	a.checkKeyOrder()
+	if slices.ContainsFunc(a.records.since(before), func(r report) bool { return r.repeat }) {
+		t.Error("production has repeated records of the Job")
+	}
 }
 
 // checkKeyOrder checks that each key's records were processed in order. They may start again at an earlier one.
