@@ -123,14 +123,16 @@ func (m *Machine) beginFinalWait(now time.Time) {
 // awaitQuiet ends the final wait, which starts again whenever the application is busy.
 func (m *Machine) awaitQuiet(now time.Time) {
 	w := &m.watch
-	isOverdue := now.Sub(m.finishedAt) >= m.options.FinalWait
+
+	// The samples may still be those from before the last commit.
+	isOverdue := w.busyAt.Sub(m.finishedAt) >= max(m.options.FinalWait, maxIdleTime)
 	switch {
 	case w.excess == nil && now.Sub(latest(m.finishedAt, w.busyAt)) >= m.options.FinalWait:
 		m.finish(now, Revoking)
 	case w.excess != nil && m.isOutOfPatience(now):
 		m.failf(Unwatchable, "everything is committed, but the application is still busy after %d times --stall-timeout "+
 			"(%v): %v. Raise that if it is still working, or %s", busyPatience, m.options.StallTimeout, w.excess, TrustAdvice)
-	case w.excess != nil && isOverdue && w.busyAt.After(m.finishedAt) && !w.hasWarned:
+	case w.excess != nil && isOverdue && !w.hasWarned:
 		w.hasWarned = true
 		m.warn(fmt.Sprintf("a copy has committed everything, but keeps running, because %s is busier than when it was "+
 			"idle. Wait for it, or %s", w.excess.Subject(), TrustAdvice))
