@@ -119,20 +119,21 @@ func (m *Machine) explainStall() string {
 // explainNoCommit returns further sentences on why the records that a cursor has delivered are not committed, or "".
 func (m *Machine) explainNoCommit(c *cursor) string {
 	const slowBatch = "If it needs longer for one batch, raise --stall-timeout"
-	switch {
-	case c.lastRecord < max(c.Start, c.committed):
+	if c.lastRecord < max(c.Start, c.committed) {
 		return ""
-	case m.watch.excess != nil:
-		return fmt.Sprintf(". It is still busy: %v. %s", m.watch.excess, slowBatch)
 	}
 
+	// A consumer that waits at a gap can look busy too.
 	text := ""
 	if m.task.Share.Parts > 1 {
 		text = ". With --by-key, its offsets have gaps, where the records of other keys are. An application that waits " +
 			"for the very next offset never gets past a gap, as with asyncAcks in Spring for Apache Kafka 3.3: " +
 			"turn that off in the copies"
 	}
-	if !m.options.WatchesCopy() {
+	switch {
+	case m.watch.excess != nil:
+		text += fmt.Sprintf(". It is still busy: %v. %s", m.watch.excess, slowBatch)
+	case !m.options.WatchesCopy():
 		text += ". " + slowBatch
 	}
 	return text

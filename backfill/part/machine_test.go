@@ -226,6 +226,14 @@ func TestStallByKeyNamesTheGaps(t *testing.T) {
 	h.pass(usual.StallTimeout)
 	h.pass(lastChance)
 	h.expectFailure(Stalled, "never gets past a gap, as with asyncAcks")
+
+	// Spring pauses its consumer meanwhile, whose heartbeat thread then wakes up more often.
+	h = watched(t, 10)
+	h.task.Share.Parts = 2
+	h.run(stallWarning, busy)
+	if got := h.Progress().Warnings; len(got) != 1 || !strings.Contains(got[0], "asyncAcks") {
+		t.Errorf("got the warnings %q, want one that names the gaps", got)
+	}
 }
 
 func TestGokaWithATableIsSplitOnlyByKey(t *testing.T) {

@@ -14,7 +14,9 @@ import (
 // its partitions both times, and so has the same traffic with Kafka.
 
 const (
-	// maxIdleTime is how long a copy gets no second record, unless the final wait is shorter.
+	// A copy gets no second record for as long as the final wait, within these limits. With fewer samples, one second in
+	// which it lacks the CPU would make it look busy from then on.
+	minIdleTime = 5 * time.Second
 	maxIdleTime = 10 * time.Second
 	// quietDelay replaces emptyDelay while a copy should be idle, if its client allows it. Empty fetches are noise.
 	quietDelay = time.Second
@@ -37,7 +39,12 @@ func (o Options) CopyWait() time.Duration {
 }
 
 // IdleTime returns how long a copy gets no second record, to show what it does when it is idle.
-func (o Options) IdleTime() time.Duration { return min(o.CopyWait(), maxIdleTime) }
+func (o Options) IdleTime() time.Duration {
+	if !o.WatchesCopy() {
+		return 0
+	}
+	return min(max(o.CopyWait(), minIdleTime), maxIdleTime)
+}
 
 // WatchesCopy reports whether a part depends on [Machine.SawProcesses] and [Machine.Sampled].
 func (o Options) WatchesCopy() bool { return o.CopyWait() > 0 }

@@ -119,6 +119,22 @@ func TestShortFinalWaitStillSeesABusyCopy(t *testing.T) {
 	h.expectPhase(Waiting)
 }
 
+func TestStarvedSecondDoesNotPassForIdleness(t *testing.T) {
+	options := watchful
+	options.FinalWait = 2 * time.Second
+	h := newHarness(t, 0, 10, options)
+	h.SawProcesses()
+	h.join("t")
+	h.expectFetch(0, 0)
+	h.run(time.Second, quiet.Sample{})
+	h.run(minIdleTime-time.Second, idle)
+
+	h.expectFetch(1, span(1, 10)...)
+	h.commit(10)
+	h.run(options.FinalWait, idle)
+	h.expectPhase(Revoking)
+}
+
 func TestCopyThatStaysBusyFailsInTheEnd(t *testing.T) {
 	h := watched(t, 10)
 	h.commit(10)
