@@ -55,10 +55,13 @@ func (l *launcher) describeProgress(now time.Time) string {
 	text := fmt.Sprintf("%s of %s committed (%d%%), %s delivered, %d of %s done",
 		phrase.Thousands(committed), offsets(total), 100*committed/max(1, total), phrase.Thousands(delivered),
 		l.doneParts, phrase.Quantity(len(l.parts), "part"))
+
+	// At first, each copy gets only one record, which says nothing about its speed.
+	knowsSpeed := rate > 0 && committed > total/100
 	switch {
 	case committed == total && l.options.WatchesCopy():
 		return fmt.Sprintf("%s; waiting until each copy has been quiet for --final-wait (%v).", text, l.options.FinalWait)
-	case committed < total && rate > 0:
+	case committed < total && knowsSpeed:
 		left := timeFor(total-committed, rate) + l.options.CopyWait()
 		return fmt.Sprintf("%s; %.0f a second, about %s remaining.", text, rate, phrase.Duration(left))
 	}

@@ -157,7 +157,8 @@ func (j *backfillJob) readRanges(c *subcommand.Invocation) error {
 func refuseSeekFile(path string, file rangefile.File) error {
 	return fmt.Errorf("--by-key: 'groups seek --save' has written %s, and has moved the group past those records, so it would "+
 		"skip them. A Job by key starts at the group's offsets. Unless you have rewound the group since, move it back "+
-		"(without sidecars, replace --live with --bootstrap BROKER:PORT):\n%s\nThen stop its consumers, and write the Job's file:\n  %s >backlog.json",
+		"(without sidecars, replace --live with --bootstrap BROKER:PORT):\n%s\n"+
+		"Then stop its consumers, and write the Job's file:\n  %s >backlog.json",
 		path, production.SeekCommands(file.Group, file.Ranges.Spans(), "--live", "--execute"),
 		production.CommandLine("groups", "range", file.Group, "--backlog", "--bootstrap", "BROKER:PORT"))
 }

@@ -212,15 +212,17 @@ func TestJobByKeyHasAllRangesInEachPartAndPrintsTheNextSteps(t *testing.T) {
 
 // seekOutput returns what 'groups seek --save' prints in a container.
 func seekOutput(start, stop int64) string {
-	file := rangefile.File{Group: "billing", Note: rangefile.SeekNote, Ranges: rangefile.Ranges{{Topic: "orders", Start: start, Stop: stop}}}
-	return fmt.Sprintf("Saved the offsets.\nThat file is in the container, so keep this copy:\n%sTo plan their backfill:\n", file.Encode())
+	ranges := rangefile.Ranges{{Topic: "orders", Start: start, Stop: stop}}
+	file := rangefile.File{Group: "billing", Note: rangefile.SeekNote, Ranges: ranges}
+	return fmt.Sprintf("Saved the offsets.\nThat file is in the container, so keep this copy:\n%sTo plan it:\n", file.Encode())
 }
 
 func TestJobTakesItsRangesFromTheOutputOfSeeks(t *testing.T) {
 	log := "--backfill=" + cmdtest.File(t, "gap.log", seekOutput(5, 10)+seekOutput(10, 30))
 	input := deployment("web", directEnv)
 	backfill(t, input, kafkaFlag, log).succeeds("25 offsets")
-	backfill(t, input, kafkaFlag, log, "--leave-out=orders:0:7").succeeds("24 offsets").jobHas(`"stop": 7`, `"start": 8`).jobLacks("--leave-out")
+	backfill(t, input, kafkaFlag, log, "--leave-out=orders:0:7").
+		succeeds("24 offsets").jobHas(`"stop": 7`, `"start": 8`).jobLacks("--leave-out")
 	backfill(t, input, kafkaFlag, log, "--by-key").refuses("groups seek billing --topic orders:0 --to 5 --live", "--backlog")
 }
 

@@ -188,7 +188,8 @@ func (j *backfillJob) copyMetadata(metadata *yaml.Node) {
 
 // concernsEviction reports whether an annotation could let an autoscaler evict a part.
 func concernsEviction(key string) bool {
-	return slices.Contains([]string{"cluster-autoscaler.kubernetes.io/safe-to-evict", evictableVolumes, "karpenter.sh/do-not-disrupt"}, key)
+	const safeToEvict = "cluster-autoscaler.kubernetes.io/safe-to-evict"
+	return key == safeToEvict || key == evictableVolumes || key == "karpenter.sh/do-not-disrupt"
 }
 
 const vaultInject = "vault.hashicorp.com/agent-inject"

@@ -99,7 +99,8 @@ func (k *kubectl) get(ctx context.Context, args ...string) ([]object, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, "kubectl", slices.Concat(k.flags, []string{"get"}, args, []string{"--ignore-not-found", "-o", "json"})...)
+	line := slices.Concat(k.flags, []string{"get"}, args, []string{"--ignore-not-found", "-o", "json"})
+	cmd := exec.CommandContext(ctx, "kubectl", line...)
 	var stderr bytes.Buffer
 	cmd.Env = k.environ
 	cmd.Stderr = &stderr

@@ -110,8 +110,8 @@ func (s *State) DescribeNextStep(spans rangefile.Ranges, selected []group.Target
 		args = append(args, s.address...)
 	}
 	resume := CommandLine(append(args, "--execute")...)
-	if len(s.Consumers) > 0 {
-		return "The group is still paused. Now resume it:\n  " + resume + "\n"
+	if s.HasMembers() {
+		return "The group is still paused. Now resume it at one of its sidecars:\n  " + resume + "\n"
 	}
 	return start + ". It is still paused, so then resume it at one of its sidecars:\n  " + resume + "\n"
 }
