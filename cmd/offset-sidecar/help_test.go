@@ -13,7 +13,7 @@ import (
 
 var (
 	helpHeading = regexp.MustCompile(`(?m)^   (\S.*):$`)
-	helpCommand = regexp.MustCompile(`(?m)^     ([a-z]+)  +\S`)
+	helpCommand = regexp.MustCompile(`(?m)^     ([a-z-]+)  +\S`)
 	helpExample = regexp.MustCompile(`(?m)^   offset-sidecar (.*)$`)
 )
 
@@ -111,7 +111,7 @@ func TestExamplesUseExistingCommandsAndFlags(t *testing.T) {
 // Messages send people to these commands' help, because the binary and the image come without the manual.
 func TestHelpHasTheAdviceOfTheGuides(t *testing.T) {
 	for path, advice := range map[string][]string{
-		"backfill":      {"after a newer one", "KAFKA_BOOTSTRAP_SERVERS", "must stay paused"},
+		"backfill":      {"after a newer one", "KAFKA_BOOTSTRAP_SERVERS", "The group moves last"},
 		"manifest":      {"--upstream-config", "AlterGroup"},
 		"groups import": {"MirrorMaker", "groups seek --to TIME"},
 	} {
