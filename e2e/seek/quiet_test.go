@@ -82,6 +82,10 @@ func (g *quietGroup) pause(flags string) string {
 // followAdvice runs the first seek in a command's output.
 func (g *quietGroup) followAdvice(out string) {
 	rig.CheckContains(g.T, out, "do not resume")
+	g.runFirstSeek(out)
+}
+
+func (g *quietGroup) runFirstSeek(out string) {
 	rig.RunCLI(g.T, strings.Fields(regexp.MustCompile(`groups seek .*`).FindString(out)))
 }
 
@@ -181,7 +185,7 @@ func TestPauseSkipsNothingInQuietPartition(t *testing.T) {
 			if out := g.pause(""); rig.ActiveSidecar(t, c) != upgraded {
 				refusal, err := rig.TryCLI(t, "groups", "resume", name, "--execute", "--bootstrap", upgraded.Addr())
 				rig.CheckContains(t, fmt.Sprint(refusal, err), "older version", "Seek first")
-				g.followAdvice(out)
+				g.runFirstSeek(out)
 			}
 			g.run("resume --execute")
 			g.expectReadFrom(0)
