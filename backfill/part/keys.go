@@ -36,8 +36,8 @@ func IndexOfKey(key []byte, partition int32, parts int) int {
 func Unsplittable(r rangefile.Range, b batch.Batch, err error) *Failure {
 	r.Start = b.First
 	r.Stop = b.Last + 1
-	return Failuref(BadRange, "%v cannot be split by key: %v; leave them out of the range file, or run without --by-key",
-		r, err)
+	return Failuref(BadRange, "%v cannot be split by key: %v; to continue without them, add --leave-out=%s, "+
+		"or run without --by-key", r, err, r.Argument())
 }
 
 // scan is the search for a part's records in one partition of a response.
