@@ -47,8 +47,19 @@ func groupsAdvance(c *subcommand.Invocation) error {
 	if err := resetGroup(c, c.Args[0], fromTarget, positions); err != nil || !c.Bool("execute") {
 		return err
 	}
-	fmt.Fprint(c.Stdout, state.DescribeNextStep(spans, nil))
+	fmt.Fprint(c.Stdout, state.DescribeNextStep(spans, targetsToResume(state, spans)))
 	return nil
+}
+
+// targetsToResume returns the partitions of spans, or nil if the whole group is paused. Another pause may have its own reason.
+func targetsToResume(state *production.State, spans rangefile.Ranges) (targets []group.Target) {
+	if state.Pauses.WithoutHolds().Has(group.Partition{Index: group.AllPartitions}) {
+		return nil
+	}
+	for _, r := range spans {
+		targets = append(targets, group.Target{Topic: r.Topic, Partition: r.Partition})
+	}
+	return targets
 }
 
 func parseSpans(c *subcommand.Invocation) (spans rangefile.Ranges, err error) {
