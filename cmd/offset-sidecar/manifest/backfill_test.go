@@ -226,6 +226,14 @@ func TestJobTakesItsRangesFromTheOutputOfSeeks(t *testing.T) {
 	backfill(t, input, kafkaFlag, log, "--by-key").refuses("groups seek billing --topic orders:0 --to 5 --live", "--backlog")
 }
 
+func TestJobTakesTheRangesOfASeekThatLostItsContainer(t *testing.T) {
+	lost := `range file: {"version":1,"group":"billing","ranges":[{"topic":"orders","partition":0,"start":5,"stop":10}]}` +
+		"\ncommand terminated with exit code 137\n"
+	for output, want := range map[string]string{lost: " 5 offsets", lost + seekOutput(10, 30): "25 offsets"} {
+		backfill(t, deployment("web", directEnv), kafkaFlag, "--backfill="+cmdtest.File(t, "gap.log", output)).succeeds(want)
+	}
+}
+
 func TestJobByKeyKeepsItsStartsWhenItLeavesOutTheFirstRecord(t *testing.T) {
 	backfill(t, deployment("web", directEnv), kafkaFlag, "--by-key", "--leave-out=orders:0:0").
 		succeeds("leaves out orders-0 offsets 0 to 0").jobHas(`"start": 0`, "- check", "--leave-out=orders:0:0")

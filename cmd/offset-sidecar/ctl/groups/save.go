@@ -120,7 +120,7 @@ func (k *kafkaClient) saveSkips(ctx context.Context, c *subcommand.Invocation, c
 	if isInContainer(c) {
 		var line bytes.Buffer
 		_ = json.Compact(&line, file.Encode())
-		fmt.Fprintf(c.Stderr, "range file: %s\n", &line)
+		fmt.Fprintf(c.Stderr, "%s%s\n", rangefile.PrintedPrefix, &line)
 	}
 	return s, nil
 }
