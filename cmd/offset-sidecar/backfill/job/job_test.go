@@ -27,7 +27,7 @@ type cluster struct {
 func newCluster(t *testing.T) *cluster {
 	c := &cluster{T: t, dir: t.TempDir()}
 	t.Setenv("PATH", c.dir+":"+os.Getenv("PATH"))
-	c.set("kubectl", fmt.Sprintf("#!/bin/sh\ncat %s/${2%%/*}\n", c.dir))
+	c.set("kubectl", fmt.Sprintf("#!/bin/sh\n[ $1 = logs ] && set -- $1 logs\ncat %s/${2%%/*}\n", c.dir))
 
 	ranges := rangefile.File{Group: "billing", Ranges: rangefile.Ranges{{Topic: "orders", Start: 10, Stop: 50}}}
 	quoted, _ := json.Marshal(string(ranges.Encode()))
@@ -91,6 +91,21 @@ func TestOnlyACompleteJobByKeyGetsTheCommandThatMovesTheGroup(t *testing.T) {
 
 	c.setJob(byKey, complete)
 	c.expect(c.waitJob(), 0, "groups advance billing orders:0:10-49 --bootstrap kafka:9092 --execute\n")
+}
+
+func TestSeeksComeFromTheLogAndFollowTheDeletion(t *testing.T) {
+	c := newCluster(t)
+	c.setJob(byKey, failed)
+	c.setPod("", `"phase": "Failed", "containerStatuses": [{"name": "offset-sidecar-wait",
+		"state": {"terminated": {"exitCode": 4, "message": "last seek"}}}]`)
+	cause := "move the group back:\n" + strings.Repeat("  offset-sidecar groups seek billing &&\n", 100) + "last seek\n"
+	c.set("logs", "reading\noffset-sidecar: "+cause)
+	c.expect(c.waitJob(), 1, "Part 1: "+cause)
+	c.expect(1, 1, "--cascade=foreground\nIf production has started meanwhile, run the seeks above only after that")
+	cmdtest.AssertLacks(t, c.out.String(), "may be cut")
+
+	c.set("logs", "unable to retrieve container logs")
+	c.expect(c.waitJob(), 1, "may be cut")
 }
 
 func TestUnfinishedPartsOfAJobByOffsetAreSaved(t *testing.T) {

@@ -93,23 +93,28 @@ type kubectl struct {
 	flags   []string // that select the cluster
 }
 
-// get returns the objects that some arguments name, without those that do not exist.
-func (k *kubectl) get(ctx context.Context, args ...string) ([]object, error) {
+// run returns the output of a subcommand, which has at least one argument.
+func (k *kubectl) run(ctx context.Context, args ...string) ([]byte, error) {
 	const timeout = 30 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	line := slices.Concat(k.flags, []string{"get"}, args, []string{"--ignore-not-found", "-o", "json"})
-	cmd := exec.CommandContext(ctx, "kubectl", line...)
+	cmd := exec.CommandContext(ctx, "kubectl", slices.Concat(k.flags, args)...)
 	var stderr bytes.Buffer
 	cmd.Env = k.environ
 	cmd.Stderr = &stderr
 	output, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("kubectl get %s: %w: %s", args[0], err, bytes.TrimSpace(stderr.Bytes()))
+		return nil, fmt.Errorf("kubectl %s %s: %w: %s", args[0], args[1], err, bytes.TrimSpace(stderr.Bytes()))
 	}
-	if len(bytes.TrimSpace(output)) == 0 {
-		return nil, nil
+	return output, nil
+}
+
+// get returns the objects that some arguments name, without those that do not exist.
+func (k *kubectl) get(ctx context.Context, args ...string) ([]object, error) {
+	output, err := k.run(ctx, slices.Concat([]string{"get"}, args, []string{"--ignore-not-found", "-o", "json"})...)
+	if err != nil || len(bytes.TrimSpace(output)) == 0 {
+		return nil, err
 	}
 
 	var result object

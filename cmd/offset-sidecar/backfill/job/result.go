@@ -30,12 +30,25 @@ func (w *waiter) reportResult(ctx context.Context) error {
 	err := fmt.Errorf("the Job %s has failed (%s): %s", w.job.Metadata.Name, failed.Reason, failed.Message)
 	switch {
 	case isByKey:
-		return fmt.Errorf("%w\nIt has not moved the group. Delete it, and then create it again or start production: "+
-			"neither skips a record", err)
+		return fmt.Errorf("%w\nIt has not moved the group. First delete it, because a copy may still be at work:\n  %s\n"+
+			"If production has started meanwhile, run the seeks above only after that. If not, create the Job again or "+
+			"start production: neither skips a record", err, w.deleteCommand())
 	case w.invocation.IsSet("unfinished"):
 		return errors.Join(err, w.saveUnfinished(ctx, w.invocation.String("unfinished")))
 	}
 	return fmt.Errorf("%w\nFor a range file with only its unfinished parts, repeat this command with --unfinished FILE", err)
+}
+
+// deleteCommand returns the command that deletes the Job and its ranges, and waits until its pods are gone.
+func (w *waiter) deleteCommand() string {
+	job := w.job.Metadata
+	words := slices.Concat([]string{"kubectl"}, w.flags, []string{
+		"delete", "job/" + job.Name, "configmap/" + job.Labels[label], "--namespace", job.Namespace, "--cascade=foreground",
+	})
+	for i, word := range words {
+		words[i] = phrase.ShellQuote(word)
+	}
+	return strings.Join(words, " ")
 }
 
 // readRanges returns the file that the Job's pods have read.
@@ -82,19 +95,36 @@ func (w *waiter) printCauses(ctx context.Context) {
 		cause := cmp.Or(pod.Status.Message, "see 'kubectl describe pod "+pod.Metadata.Name+"'")
 		for _, container := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 			end := container.State.Terminated
-			if strings.HasPrefix(container.Name, "offset-sidecar-") && end.ExitCode != 0 && end.Message != "" {
-				cause = lastError(end.Message)
+			if strings.HasPrefix(container.Name, "offset-sidecar-") && end.ExitCode != 0 {
+				cause = cmp.Or(w.lastWords(ctx, pod.Metadata.Name, container), cause)
 			}
 		}
 		w.printOnce(fmt.Sprintf("Part %s: %s", pod.part(), cause))
 	}
 }
 
+// errorPrefix starts the error with which one of the Job's own containers ends.
+const errorPrefix = "offset-sidecar: "
+
+// lastWords returns the error of a container that has failed, or "". The pod's status keeps at most 2,048 bytes of the log,
+// which is too little for the seeks of many partitions.
+func (w *waiter) lastWords(ctx context.Context, pod string, container containerStatus) string {
+	// kubectl can also succeed with a notice that the log is gone.
+	log, err := w.run(ctx, "logs", pod, "--container", container.Name, "--namespace", w.job.Metadata.Namespace)
+	if err == nil && strings.Contains(string(log), errorPrefix) {
+		return lastError(string(log))
+	}
+	if message := container.State.Terminated.Message; message != "" {
+		return lastError(message) + "\n(That is from the pod's status, because its log cannot be read or lacks the error. " +
+			"It may be cut, so any list of seeks may be incomplete.)"
+	}
+	return ""
+}
+
 // lastError returns the error at the end of a container's output.
 func lastError(output string) string {
-	const prefix = "offset-sidecar: "
-	if at := strings.LastIndex(output, prefix); at >= 0 {
-		output = output[at+len(prefix):]
+	if at := strings.LastIndex(output, errorPrefix); at >= 0 {
+		output = output[at+len(errorPrefix):]
 	}
 	return strings.TrimSpace(output)
 }
