@@ -29,6 +29,7 @@ type killScene struct {
 	tempDir  string
 	launcher *lab.Process
 	seen     []int // the pids of workers and copies
+	midWork  int   // the strikes that met running copies, and records that were still to do
 }
 
 // TEST_SEED selects another sequence. Production is much faster than a copy, so that one that lingers leaves keys stale.
@@ -45,6 +46,9 @@ func TestBacklogByKeySurvivesKillsAtAnyInstant(t *testing.T) {
 				if !s.launcher.Alive() {
 					s.launch()
 				}
+			}
+			if s.midWork == 0 {
+				t.Error("no strike has met a copy at work")
 			}
 
 			if ending == "repeat" {
@@ -81,8 +85,14 @@ func (s *killScene) application(perRecord string) *exec.Cmd {
 	return rig.PythonScript("backfill_store.py")(s.T, s.habit, s.name, s.name, s.store, perRecord)
 }
 
-// launch starts the guide's command, with a random number of workers.
+// launch adds to the backlog, and starts the guide's command with a random number of workers.
 func (s *killScene) launch() {
+	const more = 200
+	for i, r := range s.ranges {
+		s.produce(r.Partition, keyed(more))
+		s.ranges[i].Stop += more
+	}
+
 	binary, err := lab.Binary()
 	rig.Check(s.T, err)
 	app := s.application("0.02")
@@ -94,24 +104,49 @@ func (s *killScene) launch() {
 	s.launcher = rig.StartBackground(s.T, "backfill", cmd)
 }
 
-// strike waits for a random time, and then kills a victim. That may be in any phase of the backfill.
+// strike kills a victim at a random time, which may be in any phase of a running backfill. After a miss, it tries sooner.
 func (s *killScene) strike(victim string) {
-	time.Sleep(time.Duration(s.random.IntN(20_000)) * time.Millisecond)
+	within := 20_000
+	for range 20 {
+		time.Sleep(time.Duration(s.random.IntN(within)) * time.Millisecond)
+		if s.tryStrike(victim) {
+			return
+		}
+		if !s.launcher.Alive() {
+			s.launch()
+		}
+		within = 8_000
+	}
+	s.Fatalf("%s: every strike has missed", victim)
+}
+
+// tryStrike kills a victim, and reports whether there was one.
+func (s *killScene) tryStrike(victim string) bool {
 	choice := s.random.Int()
+	stored := map[record]bool{}
+	for _, r := range s.stored() {
+		stored[r] = true
+	}
+	hasWork := slices.ContainsFunc(s.records, func(r record) bool { return s.isInFile(r) && !stored[r] })
 	workers := childrenOf(s.launcher.Cmd.Process.Pid)
 	copies := childrenOf(workers...)
 	s.seen = slices.Concat(s.seen, workers, copies)
-	s.Logf("%s, with %d copies running and %d records stored", victim, len(copies), len(s.stored()))
-	if !s.launcher.Alive() {
-		return
+
+	pids, isChild := map[string][]int{"copy": copies, "worker": workers}[victim]
+	if !s.launcher.Alive() || (isChild && len(pids) == 0) {
+		return false
+	}
+	if isChild && syscall.Kill(pids[choice%len(pids)], syscall.SIGKILL) != nil {
+		return false
+	}
+	s.Logf("%s, with %d copies running and %d records stored", victim, len(copies), len(stored))
+	if hasWork && len(copies) > 0 {
+		s.midWork++
 	}
 
 	switch victim {
 	case "copy", "worker":
-		if pids := map[string][]int{"copy": copies, "worker": workers}[victim]; len(pids) > 0 {
-			_ = syscall.Kill(pids[choice%len(pids)], syscall.SIGKILL)
-		}
-		return
+		return true
 	case "Ctrl-C":
 		_ = s.launcher.Signal(syscall.SIGINT)
 	case "launcher":
@@ -125,6 +160,7 @@ func (s *killScene) strike(victim string) {
 	_, err := s.launcher.Wait()
 	rig.Check(s.T, err)
 	s.Log(s.launcher.Tail(3))
+	return true
 }
 
 // runProduction starts the consumer at once. It returns when that has reached new records, and all copies are gone.
