@@ -261,7 +261,7 @@ func (m *Machine) describePosition() string {
 func (m *Machine) TopicsChecked(began time.Time, err error) {
 	failure, isFailure := errors.AsType[*Failure](err)
 	switch {
-	case isFailure && (len(failure.Missing) > 0 || failure.Cause == Unordered):
+	case isFailure && (len(failure.Missing) > 0 || failure.Cause == Unordered || failure.Cause == NoOffset):
 		m.Fail(failure)
 	case err != nil:
 		m.sawOutage = true

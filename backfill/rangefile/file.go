@@ -16,6 +16,8 @@ const version = 1
 const (
 	BacklogNote = "backlog of the group"
 	SeekNote    = "skipped by groups seek"
+	// WholeBacklogNote is for a backlog whose partitions the operator has not selected.
+	WholeBacklogNote = BacklogNote + " in all its topics"
 )
 
 // File is the content of a range file. All ranges of a topic have the same topic id.
@@ -28,6 +30,9 @@ type File struct {
 
 // IsBacklog reports whether 'groups range --backlog' has written the file.
 func (f File) IsBacklog() bool { return strings.HasPrefix(f.Note, BacklogNote) }
+
+// IsWholeBacklog reports whether the file is meant to have the backlog of every topic that the group reads.
+func (f File) IsWholeBacklog() bool { return strings.HasPrefix(f.Note, WholeBacklogNote) }
 
 // IsFromSeek reports whether 'groups seek --save' has written the file.
 func (f File) IsFromSeek() bool { return strings.HasPrefix(f.Note, SeekNote) }

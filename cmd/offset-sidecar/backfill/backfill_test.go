@@ -50,8 +50,9 @@ func consume() error {
 		context.AfterFunc(terminated, func() { os.Exit(status) })
 	}
 
+	topics := append(strings.Fields(os.Getenv("MORE_TOPICS")), "orders")
 	client, err := kgo.NewClient(kgo.SeedBrokers(os.Getenv("KAFKA_BOOTSTRAP_SERVERS")),
-		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.HeartbeatInterval(100*time.Millisecond))
+		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics(topics...), kgo.HeartbeatInterval(100*time.Millisecond))
 	for err == nil {
 		for _, r := range client.PollFetches(context.Background()).Records() {
 			fmt.Printf("got %d\n", r.Offset)

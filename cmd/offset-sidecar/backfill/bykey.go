@@ -32,6 +32,8 @@ type backlog struct {
 	spans, ranges rangefile.Ranges
 	// isCut is set if --first has shortened the spans.
 	isCut bool
+	// isWhole is set unless the operator has selected the partitions.
+	isWhole bool
 }
 
 func (r *request) conditionFor(b *backlog) production.Condition {
@@ -78,7 +80,7 @@ func runByKey(c *subcommand.Invocation, r *request, file rangefile.File) error {
 
 // readBacklog reads the group, and selects the offsets to process.
 func (r *request) readBacklog(ctx context.Context, client *production.Client, file rangefile.File) (b *backlog, err error) {
-	b = &backlog{client: client}
+	b = &backlog{client: client, isWhole: file.IsWholeBacklog() || (r.path == "" && len(r.selected) == 0)}
 	if b.state, err = client.Read(ctx); err != nil {
 		return nil, err
 	}

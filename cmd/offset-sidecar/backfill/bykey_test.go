@@ -152,6 +152,20 @@ func TestBacklogIsProcessedInKeyOrderAndTheGroupMovesLast(t *testing.T) {
 	expectProcessed(t, expectRun(t, args, 0, "no records left", "start the consumers"), nil)
 }
 
+func TestTopicThatOnlyTheCopiesShowNeedsAnOffsetOrASelection(t *testing.T) {
+	addr, admin := keyedKafka(t, 10, 3)
+	if _, err := admin.CreateTopic(t.Context(), 1, 1, nil, "refunds"); err != nil {
+		t.Fatal(err)
+	}
+	const script = "MORE_TOPICS='refunds absent' " + plain
+	expectRun(t, groupArgs(addr, script), 1,
+		"subscribes to refunds, in which", "with --topic", "groups seek billing --topic refunds --to earliest --bootstrap")
+	expectOffset(t, admin, 20)
+
+	expectRun(t, groupArgs(addr, script, "--topic", "orders"), 0)
+	expectOffset(t, admin, 30)
+}
+
 func TestFileIsUsedFromTheGroupsOffsetAndKeepsItsGaps(t *testing.T) {
 	addr, admin := keyedKafka(t, 40, 7)
 	path := writeRanges(t, orders(10, 30, 35, 50))

@@ -75,7 +75,11 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 		breaches: make(chan *part.Failure, 1),
 		running:  map[int]*process{}, failures: map[int][]*part.Failure{}, warned: map[string]bool{},
 	}
-	if err := rangefile.Write(l.rangesPath(), rangefile.File{Group: p.group, Ranges: p.file}); err != nil {
+	file := rangefile.File{Group: p.group, Ranges: p.file}
+	if p.backlog != nil && p.backlog.isWhole {
+		file.Note = rangefile.WholeBacklogNote
+	}
+	if err := rangefile.Write(l.rangesPath(), file); err != nil {
 		return err
 	}
 	for index := range p.parts {

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -36,7 +37,7 @@ func (c *Client) Backlog(ctx context.Context, s *State, selected []group.Target)
 	if lacking := s.lackingOffsets(partitions); len(lacking) > 0 {
 		return nil, fmt.Errorf("group %s has no offset in %s, so its backlog there is unknown. Leave that out with "+
 			"--topic, or stop the group and give it a start, such as the oldest record:\n  %s",
-			phrase.Group(c.Group), ListPartitions(lacking), s.seekToEarliest(lacking))
+			phrase.Group(c.Group), ListPartitions(lacking), s.seekToEarliest(topicArgs(lacking)))
 	}
 
 	var topics []string
@@ -55,6 +56,30 @@ func (c *Client) Backlog(ctx context.Context, s *State, selected []group.Target)
 		}
 	}
 	return partitions.Spans(), nil
+}
+
+// CheckSubscribed returns a failure if a copy's topics include one that exists, and in which the group has no offset. Backlog
+// cannot see such a topic once the group's members are gone.
+func (c *Client) CheckSubscribed(ctx context.Context, s *State, subscribed []string) error {
+	names := slices.Clone(subscribed)
+	for p := range s.Offsets {
+		names = slices.DeleteFunc(names, func(name string) bool { return name == p.Topic })
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	topics, err := c.DescribeTopics(ctx, names)
+	if err != nil {
+		return err
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return errors.Is(topics[name].Err, kerr.UnknownTopicOrPartition) })
+	if len(names) == 0 {
+		return nil
+	}
+	return part.Failuref(part.NoOffset, "the application subscribes to %s, in which group %s has no offset, so its backlog "+
+		"there is unknown. Take the backlog again after you have selected the other topics with --topic, or given the "+
+		"group a start, such as the oldest record:\n  %s", phrase.ShortList(names, " and "), phrase.Group(c.Group),
+		s.seekToEarliest(names))
 }
 
 // Uncommitted returns the partitions of the group's topics in which it has no offset.

@@ -82,16 +82,20 @@ func (c Condition) Check(s *State) error {
 		return part.Failuref(part.Unordered, "%v", err)
 	}
 
-	mayBePrivate := c.MayBePrivate && !s.HasMembers() && len(s.Pauses) == 0
 	for _, r := range c.Spans {
 		offset, hasOffset := s.Offsets[partitionOf(r)]
 		isAtStart := hasOffset && offset == r.Start
-		if isAtStart || (mayBePrivate && !s.isPast(r)) {
+		if isAtStart || (c.MayHideOffsets(s) && !s.isPast(r)) {
 			continue
 		}
 		return part.Failuref(part.Unordered, "%s, but the backfill starts at %d", s.describeOffset(r), r.Start)
 	}
 	return nil
+}
+
+// MayHideOffsets reports whether the group's real offsets may be other than those in s.
+func (c Condition) MayHideOffsets(s *State) bool {
+	return c.MayBePrivate && !s.HasMembers() && len(s.Pauses) == 0
 }
 
 // isPast reports whether the group's offset is after the start of a range.

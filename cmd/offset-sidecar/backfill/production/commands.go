@@ -62,10 +62,18 @@ func (s *State) seekTo(spans rangefile.Ranges) string {
 	return how + ":\n" + SeekCommands(s.Group, spans, s.ChangeFlags()...)
 }
 
-func (s *State) seekToEarliest(partitions []group.Partition) string {
-	args := []string{"groups", "seek", s.Group}
+// topicArgs returns partitions as values of --topic.
+func topicArgs(partitions []group.Partition) (values []string) {
 	for _, p := range partitions {
-		args = append(args, "--topic", fmt.Sprintf("%s:%d", p.Topic, p.Index))
+		values = append(values, fmt.Sprintf("%s:%d", p.Topic, p.Index))
+	}
+	return values
+}
+
+func (s *State) seekToEarliest(topics []string) string {
+	args := []string{"groups", "seek", s.Group}
+	for _, topic := range topics {
+		args = append(args, "--topic", topic)
 	}
 	return CommandLine(slices.Concat(args, []string{"--to", "earliest"}, s.ChangeFlags())...)
 }

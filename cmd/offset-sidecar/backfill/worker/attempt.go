@@ -318,6 +318,9 @@ func (a *attempt) observe() {
 		if hasStarted {
 			m.Started(time.Now())
 		}
+		if a.watch != nil {
+			a.watch.noteTopics(&described)
+		}
 		m.Observe(time.Now(), &described)
 		hasJoined = len(described.Members) > 0
 	})

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
@@ -23,6 +25,31 @@ type groupWatch struct {
 	invocation *subcommand.Invocation
 	condition  production.Condition
 	sidecar    *production.Client // at --bootstrap, from the first check to the end of the process
+
+	mutex      sync.Mutex
+	subscribed []string // every topic that the copy has subscribed to, sorted
+}
+
+// noteTopics adds the topics of the copy's members. Those that match a KIP-848 pattern show only in the assignment.
+func (w *groupWatch) noteTopics(described *group.Description) {
+	topics := slices.Clone(w.topics())
+	for _, member := range described.Members {
+		topics = append(topics, member.Topics...)
+		for _, assigned := range member.Partitions {
+			topics = append(topics, assigned.Topic)
+		}
+	}
+	slices.Sort(topics)
+
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	w.subscribed = slices.Compact(topics)
+}
+
+func (w *groupWatch) topics() []string {
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	return w.subscribed
 }
 
 // chooseKeys makes the task a part of a backfill by key. Its ranges are those of --ranges, or else the whole file.
@@ -102,7 +129,11 @@ func (t *task) checkProduction(ctx context.Context, k *remote.Kafka) error {
 	state, err := client.Verify(ctx, w.condition)
 	if isInPod := len(t.command) == 0; err != nil && state != nil && isInPod {
 		return part.Failuref(part.Unordered, "%v. A Job by key needs the group stopped at the starts of its file, "+
-			"so write that after the stop. The Job has not moved the group.\n%s", err, state.DescribeRepair(w.condition.Spans))
+			"so write that after the stop. The Job has not moved the group. Delete it with --cascade=foreground before "+
+			"any seek.\n%s", err, state.DescribeRepair(w.condition.Spans))
+	}
+	if err == nil && t.file.IsWholeBacklog() && !w.condition.MayHideOffsets(state) {
+		return client.CheckSubscribed(ctx, state, w.topics())
 	}
 	return err
 }

@@ -24,7 +24,7 @@ func TestBacklogStartsAtTheGroupsOffsetsAndMovesNothing(t *testing.T) {
 
 		for range 2 {
 			out := g.expect("range g --backlog --topic t:1"+at, exit.OK, `"partition": 1, "start": 4, "stop": 10`, "not moved")
-			if strings.Count(out, `"partition"`) != 1 {
+			if strings.Count(out, `"partition"`) != 1 || strings.Contains(out, "in all its topics") {
 				t.Errorf("want one range:\n%s", out)
 			}
 		}
@@ -54,8 +54,11 @@ func TestAdvanceMovesAGroupWithMembersOnlyIfItIsPaused(t *testing.T) {
 		g := startLiveGroup(t, kgo.DisableAutoCommit())
 		g.expect("pause g --execute", exit.OK)
 		g.expect("seek g --topic t --to 4 --live --execute", exit.OK)
-		g.expect("range g --backlog --wait 1s", exit.OK, "24 records")
+		g.expect("range g --backlog --wait 1s", exit.OK, "24 records", "in all its topics")
 		g.expect("advance g t:0:4-7 --live --execute", exit.OK, `t +0 +4 +8`, "groups resume g")
+		g.expect("resume g --execute", exit.OK)
+		g.expect("pause g --topic t:2,3 --execute", exit.OK)
+		g.expect("advance g t:2:4-7 --live --execute", exit.OK, "groups resume g --topic t:2 --[^t]")
 
 		g.expect("resume g --execute", exit.OK)
 		g.expect("advance g t:1:4-7 --live --execute", exit.Failed, "not paused in t-1")

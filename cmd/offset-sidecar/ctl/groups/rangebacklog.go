@@ -41,6 +41,9 @@ func groupsBacklog(c *subcommand.Invocation, selected selection) error {
 		return err
 	}
 	file := rangefile.File{Group: c.Args[0], Note: datedNote(rangefile.BacklogNote), Ranges: ranges}
+	if len(selected) == 0 {
+		file.Note = datedNote(rangefile.WholeBacklogNote)
+	}
 	if _, err := c.Stdout.Write(file.Encode()); err != nil {
 		return err
 	}
