@@ -193,8 +193,8 @@ func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 	})
 }
 
-// A sidecar without ACLs for a group serves it as with --upstream-offsets off, and warns once per group. It still
-// mirrors the groups that it may use, even without ACLs for its own control group.
+// With --require-import=false, a sidecar without ACLs for a group serves it as in off mode, and warns once per group. It
+// still mirrors the groups that it may use, even without ACLs for its own control group.
 func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
@@ -225,7 +225,7 @@ func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
 		return nil
 	})
 
-	s := rig.StartSidecar(t, k, rig.FastMirrorFlags...)
+	s := rig.StartSidecar(t, k, append([]string{"--require-import=false"}, rig.FastMirrorFlags...)...)
 	local, r := rig.NewAdmin(t, s.Addr()), rig.DialRaw(t, s.Addr())
 	rig.Check(t, rig.ExerciseGroup(r, "forbidden-calls", name))
 	for _, group := range []string{"forbidden-1", "forbidden-2"} {
