@@ -31,7 +31,7 @@ func (s *scene) moveGroupToStart() {
 		offsets.AddOffset(r.Topic, r.Partition, r.Start, -1)
 	}
 	admin := s.admin()
-	wait.NoError(s, func() error { return admin.CommitAllOffsets(s.Context(), s.name, offsets) })
+	wait.NoError(s, func() error { return admin.CommitAllOffsets(s.Context(), s.group, offsets) })
 }
 
 func (s *scene) awaitReads(p *lab.Process, count int) {
@@ -98,6 +98,7 @@ func readsInOrder(processes []*lab.Process) (records []record) {
 }
 
 func (s *scene) expectExactByKey(app *exec.Cmd) {
+	s.moveGroupToStart()
 	p := s.start(app, "--by-key", "--workers", "2", "--retries", "0")
 	s.expectExact(p, "delivered in order")
 	s.checkOrder(p)
@@ -123,7 +124,6 @@ func TestEveryClientKeepsEachKeyInOrder(t *testing.T) {
 	s.addRange(1, 0, 120)
 	s.addRange(2, 10, 255)
 	s.addRange(3, 1, 701)
-	s.moveGroupToStart()
 
 	forEachClient(s, (*scene).expectExactByKey)
 }
@@ -146,7 +146,6 @@ func TestReadCommittedGetsOnlyCommittedRecordsByKey(t *testing.T) {
 
 func TestEveryClientFinishesCompactedRangesByKey(t *testing.T) {
 	s := compactedScene(t)
-	s.moveGroupToStart()
 	forEachClient(s, (*scene).expectExactByKey)
 }
 

@@ -22,8 +22,11 @@ func forEachClient(s *scene, test func(s *scene, app *exec.Cmd)) {
 	if !rig.Long {
 		maps.DeleteFunc(workers, func(_ string, w rig.Worker) bool { return w.Commits != "auto" && w.Name != "spring" })
 	}
-	rig.RunEach(s.T, workers, 4, func(t *testing.T, _ string, w rig.Worker) {
+	rig.RunEach(s.T, workers, 4, func(t *testing.T, name string, w rig.Worker) {
+		// A backfill by key moves its group, so each client needs another.
 		own := s.forSubtest(t)
+		own.group += "-" + name
+		own.writeFile()
 		test(own, own.driver(w))
 	})
 }

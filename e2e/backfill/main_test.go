@@ -36,7 +36,8 @@ type record struct {
 type scene struct {
 	*testing.T
 	kafka    *lab.Kafka
-	name     string
+	name     string // of the topic, and normally of the group
+	group    string
 	upstream []string // flags
 	path     string
 	ranges   rangefile.Ranges
@@ -49,7 +50,8 @@ var sceneCount atomic.Int32
 func newScene(t *testing.T, k *lab.Kafka, partitions int32) *scene {
 	name := rig.CreateTopic(t, k, fmt.Sprint("orders", sceneCount.Add(1)), partitions)
 	return &scene{
-		T: t, kafka: k, name: name, upstream: []string{"--upstream", k.Addrs()},
+		group: name,
+		T:     t, kafka: k, name: name, upstream: []string{"--upstream", k.Addrs()},
 		path: filepath.Join(t.TempDir(), "gap.json"), keys: map[record]string{},
 	}
 }
@@ -113,7 +115,7 @@ func (s *scene) addRange(partition int32, start, stop int64) {
 }
 
 func (s *scene) writeFile() {
-	rig.Check(s.T, rangefile.Write(s.path, rangefile.File{Group: s.name, Ranges: s.ranges}))
+	rig.Check(s.T, rangefile.Write(s.path, rangefile.File{Group: s.group, Ranges: s.ranges}))
 }
 
 // simpleScene has 300 records, and the range from 20 to 120.
@@ -132,8 +134,8 @@ func (s *scene) app(habit string) *exec.Cmd {
 // driver returns a command that runs a client's subcommand "work" at the address in the environment.
 func (s *scene) driver(w rig.Worker) *exec.Cmd {
 	driver := w.Command(s.T, "work")
-	script := fmt.Sprintf(`exec "$@" "$KAFKA_BOOTSTRAP_SERVERS" %s %[1]s '%s' %s`,
-		s.name, strings.ReplaceAll(w.Mode, "#", "fixed"), w.Commits)
+	script := fmt.Sprintf(`exec "$@" "$KAFKA_BOOTSTRAP_SERVERS" %s %s '%s' %s`,
+		s.name, s.group, strings.ReplaceAll(w.Mode, "#", "fixed"), w.Commits)
 	cmd := exec.Command("sh", append([]string{"-c", script, "sh"}, driver.Args...)...)
 	cmd.Env = append(driver.Environ(), w.Env...)
 	return cmd
