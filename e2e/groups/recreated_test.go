@@ -89,6 +89,10 @@ func TestCommitRightAfterRecreationIsKept(t *testing.T) {
 			rig.RecreateTopic(t, k, name)
 			rig.Produce(t, k.Addrs(), name, 0, 150)
 			rig.Check(t, conn.SimpleCommit(name, name, 120))
+			if upstream != k.Addrs() {
+				// Without topic ids, a fetch that finds no offset in Kafka starts the partition at its first record.
+				rig.WaitOffset(t, rig.NewAdmin(t, k.Addrs()), name, name, 120)
+			}
 			rig.ConsumeRange(t, s.Addr(), name, 120, 150)
 		})
 }

@@ -60,8 +60,12 @@ func precreateGroups(t *testing.T, s *lab.Sidecar, addrs map[string]string, topi
 // checkEveryListener runs ExerciseGroup on a new connection to each listener, in parallel.
 func checkEveryListener(t *testing.T, state string, addrs map[string]string, topic string) {
 	t.Helper()
+	exercise := rig.ExerciseGroupInOutage
+	if state == allBrokersUp {
+		exercise = rig.ExerciseGroup
+	}
 	rig.RunPhase(t, state, addrs, func(t *testing.T, addr string) {
-		rig.Check(t, rig.ExerciseGroup(rig.DialRaw(t, addr), groupFor(state, addr), topic))
+		rig.Check(t, exercise(rig.DialRaw(t, addr), groupFor(state, addr), topic))
 	})
 }
 

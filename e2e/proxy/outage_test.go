@@ -67,7 +67,7 @@ func TestClientsStartedDuringUpstreamHangWaitForIt(t *testing.T) {
 	if uncached, err := metadata("hang-kcat", 5*time.Second); err == nil {
 		t.Errorf("Metadata of an uncached topic: %+v", uncached)
 	}
-	rig.Check(t, rig.ExerciseGroup(rig.DialRaw(t, s.Addr()), "hang-known", known))
+	rig.Check(t, rig.ExerciseGroupInOutage(rig.DialRaw(t, s.Addr()), "hang-known", known))
 	for name, g := range groups {
 		if slices.ContainsFunc(g.A.Lines(), claimsUnknownTopic.MatchString) || !g.A.Alive() {
 			t.Errorf("%s (alive: %v) during the outage:\n%s", name, g.A.Alive(), g.A.Tail(20))

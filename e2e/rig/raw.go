@@ -94,6 +94,15 @@ func (r *RawConn) ReadFrame() ([]byte, error) {
 // ExerciseGroup takes a classic group through every group request on one connection, from FindCoordinator to
 // DeleteGroups. Each request must succeed within 3s, not counting the initial rebalance delay.
 func ExerciseGroup(r *RawConn, group, topic string) error {
+	return exerciseGroup(r, group, topic, true)
+}
+
+// ExerciseGroupInOutage is ExerciseGroup without the deletions, which are acknowledged only once Kafka has them.
+func ExerciseGroupInOutage(r *RawConn, group, topic string) error {
+	return exerciseGroup(r, group, topic, false)
+}
+
+func exerciseGroup(r *RawConn, group, topic string, deletes bool) error {
 	call := func(req kmsg.Request, version int16, code func(kmsg.Response) int16) (kmsg.Response, error) {
 		timeout := 3 * time.Second
 		if req.Key() == int16(kmsg.JoinGroup) {
@@ -184,6 +193,9 @@ func ExerciseGroup(r *RawConn, group, topic string) error {
 	leave.Group, leave.MemberID = group, join.MemberID
 	if _, err = call(leave, 2, func(r kmsg.Response) int16 { return r.(*kmsg.LeaveGroupResponse).ErrorCode }); err != nil {
 		return err
+	}
+	if !deletes {
+		return nil
 	}
 	drop := kmsg.NewPtrOffsetDeleteRequest()
 	drop.Group = group
