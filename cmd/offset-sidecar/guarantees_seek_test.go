@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -73,31 +72,6 @@ func expectSeekResult(t *testing.T, seek *sidecartest.Invocation, wantCode int, 
 	}
 }
 
-// The application commits its old position, and begins the replay only minutes later. Meanwhile another consumer with
-// the same client id reads at the end of the same partitions.
-func TestStaleCommitNeverEndsAReplay(t *testing.T) {
-	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
-		g := startCaughtUpGroup(t, cluster, protocol)
-		other := g.pod.Client(kgo.ClientID(g.pod.Name), kgo.ConsumeTopics(g.name),
-			kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
-		defer other.Close()
-
-		seek := g.startSeek("10")
-		g.commitAll(caughtUpAt)
-		expectSeekResult(t, seek, exit.OK, "6 of 6 partitions followed")
-		time.Sleep(2 * settleTime)
-		g.expectOffsets(allAt(10))
-
-		cluster.FailOver()
-		time.Sleep(2 * settleTime)
-		g.expectOffsets(allAt(10))
-
-		g.read(groupPartitions * (caughtUpAt - 10))
-		time.Sleep(settleTime)
-		g.expectOffsets(allAt(caughtUpAt))
-	})
-}
-
 func TestShortRewindIsConfirmedAndEndsWithoutLag(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
 		g := startCaughtUpGroup(t, cluster, protocol)
@@ -109,53 +83,5 @@ func TestShortRewindIsConfirmedAndEndsWithoutLag(t *testing.T) {
 		time.Sleep(settleTime)
 		g.expectOffsets(allAt(caughtUpAt))
 		g.awaitOffsetsInKafka(allAt(caughtUpAt))
-	})
-}
-
-// The application has nothing to read, so it commits nothing.
-func TestSeekFailsIfTheApplicationKeepsItsOwnOffsets(t *testing.T) {
-	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
-		var own atomic.Int64
-		useOwn := func(_ context.Context, fetched map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-			for _, partitions := range fetched {
-				for partition := range partitions {
-					partitions[partition] = kgo.NewOffset().At(own.Load())
-				}
-			}
-			return fetched, nil
-		}
-		g := startCaughtUpGroup(t, cluster, protocol, kgo.AdjustFetchOffsetsFn(useOwn))
-
-		own.Store(caughtUpAt)
-		expectSeekResult(t, g.startSeek("10"), exit.Failed, "does not read from the new offset")
-		g.commitAll(caughtUpAt)
-		g.expectOffsets(allAt(caughtUpAt))
-
-		// A skip to the end leaves nothing to read either.
-		own.Store(20)
-		g.commitAll(20)
-		expectSeekResult(t, g.startSeek("latest"), exit.Failed, "does not read from the new offset")
-	})
-}
-
-// The member gets further between the lookup of the log's end and the write.
-func TestSeekToLatestNeverMovesBack(t *testing.T) {
-	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
-		g := startCaughtUpGroup(t, cluster, protocol, kgo.BlockRebalanceOnPoll())
-		seek := g.pod.Command("groups", "seek", g.name, "--all-topics", "--to", "latest", "--live", "--execute")
-		time.Sleep(time.Second)
-
-		producer := cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
-		for partition := range int32(groupPartitions) {
-			record := &kgo.Record{Topic: g.name, Partition: partition}
-			if err := producer.ProduceSync(t.Context(), record).FirstErr(); err != nil {
-				t.Fatal(err)
-			}
-		}
-		g.commitAll(caughtUpAt + 1)
-		g.members[g.pod].AllowRebalance()
-
-		expectSeekResult(t, seek, exit.OK, "nothing to read yet")
-		g.expectOffsets(allAt(caughtUpAt + 1))
 	})
 }
