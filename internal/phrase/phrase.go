@@ -2,8 +2,6 @@ package phrase
 
 import (
 	"fmt"
-	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -38,48 +36,8 @@ func ShortList(names []string, lastSep string) string {
 	return Escape(strings.Join(names, ", "))
 }
 
-// GroupArgs formats group ids as the final arguments of a shell command. It puts "--" first if any id looks like a
-// flag.
-func GroupArgs(groups ...string) string {
-	text := ""
-	if slices.ContainsFunc(groups, func(group string) bool { return strings.HasPrefix(group, "-") }) {
-		text = "-- "
-	}
-	for i, group := range groups {
-		if i > 0 {
-			text += " "
-		}
-		text += ShellQuote(group)
-	}
-	return text
-}
-
-var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
-
 // SeeHelp says where to read more. It names a subcommand's help before a page of the manual or of the examples, because
 // the binary and the image come without those.
 func SeeHelp(subcommand, page string) string {
 	return "see 'offset-sidecar " + subcommand + " --help' or " + page
-}
-
-// ShellQuote quotes word for a shell, if necessary.
-func ShellQuote(word string) string {
-	if shellSafe.MatchString(word) {
-		return word
-	}
-	if Escape(word) != word { // bash and zsh understand escapes in $'...'
-		var quoted strings.Builder
-		for _, b := range []byte(word) {
-			switch {
-			case b < ' ' || b > '~':
-				fmt.Fprintf(&quoted, `\x%02x`, b)
-			case b == '\'' || b == '\\':
-				quoted.Write([]byte{'\\', b})
-			default:
-				quoted.WriteByte(b)
-			}
-		}
-		return "$'" + quoted.String() + "'"
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

@@ -83,6 +83,9 @@ func ParseFutureTime(text string, now time.Time) (time.Time, error) {
 
 // parseAbsolute parses a Unix time, a date or a time of day, which means its last occurrence up to latest.
 func parseAbsolute(text string, now, latest time.Time, help string) (time.Time, error) {
+	if err := CheckFilledIn(text); err != nil {
+		return time.Time{}, err
+	}
 	if digits := unixTime.FindStringSubmatch(text); digits != nil {
 		n, err := strconv.ParseInt(digits[1]+strings.Repeat("0", 19-len(digits[1])), 10, 64)
 		return time.Unix(0, n).In(now.Location()), err
