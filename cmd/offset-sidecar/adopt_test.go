@@ -106,7 +106,7 @@ func TestAdoptHonorsOutputFormat(t *testing.T) {
 			}
 		}
 		code, out, stderr := call(t, nil, "adopt", "orders", "--bootstrap", s.Addr(), "-o", "yaml")
-		if code != 0 || !strings.HasPrefix(out, "orders: owned by") || !strings.Contains(stderr, "ignoring --output") {
+		if code != 2 || out != "" || !strings.Contains(stderr, `--output "yaml"`) {
 			t.Errorf("unknown format: %d %s%s", code, out, stderr)
 		}
 	})

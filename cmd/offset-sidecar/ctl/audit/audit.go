@@ -29,7 +29,7 @@ const (
 	maxTargets = 100
 )
 
-var errUnsupported = errors.New("only sidecars newer than 0.6.0 can store it")
+var errUnsupported = errors.New("only sidecars can store it")
 
 // Flags returns --execute, --reason and --user.
 func Flags() []cli.Flag {
@@ -109,13 +109,6 @@ func Record(ctx context.Context, c *subcommand.Invocation, kafka *remote.Kafka, 
 			warn(c, err)
 			return
 		}
-	}
-}
-
-// WarnUnlessRecorded warns if the sidecars that described a group would drop the reason of a seek, pause or resume.
-func WarnUnlessRecorded(c *subcommand.Invocation, d *group.Description) {
-	if !d.RecordsAuthor {
-		warn(c, errUnsupported)
 	}
 }
 

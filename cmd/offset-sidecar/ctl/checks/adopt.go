@@ -40,8 +40,6 @@ type AdoptionStatus struct {
 	Sidecar string `json:"sidecar"`
 	// Owner is the group's owner or migration state, or "" if the sidecars do not report one.
 	Owner string `json:"home"`
-	// Transactional reports whether the group's next transaction would migrate it back upstream.
-	Transactional bool `json:"comes_back,omitempty"`
 	// Protocol is classic, consumer (KIP-848), share or streams, or "" if the group does not exist.
 	Protocol string `json:"protocol"`
 
@@ -187,7 +185,7 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 		if err != nil && !errors.Is(err, kerr.InvalidRequest) {
 			return err
 		}
-		s.Owner, s.Transactional = owners[s.Group], sidecarClient.IsTransactional(ctx, s.Group)
+		s.Owner = owners[s.Group]
 		s.notServed, s.refusal = !known, err
 	}
 	s.Suggestion = phrase.DidYouMean(s.Group, names)
@@ -292,9 +290,6 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 	case len(s.Members) > 0 && s.relayDenied && mode >= ownership.MirrorOffsets:
 		return false, fmt.Sprintf("no: the sidecars need permission %s before they can relay the requests of its %s",
 			strings.Join(s.MissingACLs, " and "), members)
-	case s.Transactional:
-		return true, "yes, but there is no need: the upstream cluster owns the group because it commits offsets in " +
-			"transactions, and its members can switch to the sidecars one at a time. " + TransactionalWarning
 	case len(s.Members) > 0 && mode == ownership.Passthrough,
 		len(s.Members) > 0 && mode == ownership.MirrorOffsets && s.Protocol == group.ConsumerType:
 		protocol := ""
@@ -428,8 +423,3 @@ func UpstreamOnlyReason(groupType string) string {
 	return "only the upstream cluster can coordinate a " + groupType + " group; " +
 		"its members can still connect through a sidecar"
 }
-
-// TransactionalWarning describes the effect of adopting a transactional group in version 0.2.0. Later sidecars keep
-// such a group, and never report it as transactional.
-const TransactionalWarning = "If it is adopted, its next transaction migrates it back to the upstream cluster; " +
-	"each migration causes a rebalance and aborts any open transaction"

@@ -56,8 +56,6 @@ func TestAdoptionVerdict(t *testing.T) {
 			ownership.MirrorOffsets, true, "group.protocol=classic"},
 		{AdoptionStatus{ProtocolDisabled: true, Protocol: "consumer"}, ownership.MirrorOffsets, true, "need group.protocol=classic"},
 		{AdoptionStatus{Protocol: "share"}, ownership.MirrorOffsets, false, "only the upstream cluster can coordinate a share group"},
-		{AdoptionStatus{Owner: "upstream", Transactional: true, Members: []remote.Member{{ClientID: "a"}}},
-			ownership.MirrorOffsets, true, "its next transaction migrates it back"},
 		{AdoptionStatus{MissingACLs: []string{"to describe the group"}, DescribeDenied: true}, ownership.MirrorOffsets, false, "need the Describe ACL"},
 		{AdoptionStatus{MissingACLs: []string{"to read the group"}, relayDenied: true, Members: []remote.Member{{ClientID: "a"}}},
 			ownership.MirrorOffsets, false, "need permission to read the group"},

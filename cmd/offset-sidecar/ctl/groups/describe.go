@@ -59,8 +59,7 @@ func groupsExplain(c *subcommand.Invocation) error {
 
 	var r report.Report
 	text := func(w io.Writer) error {
-		// An older sidecar's report has no verdict.
-		if c.Bool("verbose") || r.Verdict == "" {
+		if c.Bool("verbose") {
 			admin.WriteExplanation(w, &r)
 		} else {
 			admin.WriteVerdict(w, &r)

@@ -2,10 +2,8 @@ package groups
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -62,11 +60,9 @@ func (p *pauseChange) fitToFramework(ctx context.Context, d *group.Description) 
 	}
 
 	if framework := frameworkOf(d); framework.IsCopartitioned {
-		if err := p.keepCopartitioned(ctx, d, framework.Name); err != nil {
-			return err
-		}
+		return p.keepCopartitioned(ctx, d, framework.Name)
 	}
-	return p.kafka.checkOlderSidecar(ctx, d, p.pausesAfter(d).Has)
+	return nil
 }
 
 // pausesAfter returns the group's pauses once the command has been executed.
@@ -131,9 +127,7 @@ func areCopartitioned(partitions []group.Partition, isWithheld func(group.Partit
 }
 
 // fitSeekToFramework leaves the group's changelogs out of a seek, or returns why the seek cannot work.
-func (p *progress) fitSeekToFramework(
-	ctx context.Context, kafka *kafkaClient, d *group.Description, cmd *group.Command,
-) error {
+func (p *progress) fitSeekToFramework(d *group.Description, cmd *group.Command) error {
 	firstTopic := cmd.Targets[0].Topic
 	var inputs []group.Target
 	var changelogs selection
@@ -151,42 +145,6 @@ func (p *progress) fitSeekToFramework(
 	cmd.Targets = inputs
 	for _, topic := range changelogs.topics() {
 		p.announce(topic, "leaving out the changelog "+topic+", whose offsets the application does not use")
-	}
-
-	return kafka.checkOlderSidecar(ctx, d, func(partition group.Partition) bool {
-		return d.Control.Pauses.Has(partition) || anyCovers(inputs, partition.Topic, partition.Index)
-	})
-}
-
-// checkOlderSidecar returns an error if the active sidecar is older, and would stop the members by withholding just
-// those partitions.
-func (k *kafkaClient) checkOlderSidecar(
-	ctx context.Context, d *group.Description, isWithheld func(group.Partition) bool,
-) error {
-	framework := frameworkOf(d)
-	if d.KnowsFrameworks || framework.Name == "" || framework.Assignor == quirks.StreamsAssignor {
-		return nil
-	}
-	partitions, err := k.subscribedPartitions(ctx, d)
-	if err != nil {
-		return err
-	}
-
-	withheld := slices.DeleteFunc(slices.Clone(partitions), func(p group.Partition) bool { return !isWithheld(p) })
-	var isFatal bool
-	switch {
-	case framework.ChecksAssignment:
-		isFatal = len(withheld) > 0
-	case framework.IsCopartitioned:
-		isFatal = !areCopartitioned(partitions, isWithheld)
-	default:
-		losesChangelog := slices.ContainsFunc(withheld, func(p group.Partition) bool { return isChangelog(d, p.Topic) })
-		isFatal = losesChangelog && len(withheld) < len(partitions)
-	}
-
-	if isFatal {
-		return errors.New("the active sidecar runs an older version, with which this would stop " + framework.Name +
-			"; finish the upgrade first ('offset-sidecar members' lists the versions)")
 	}
 	return nil
 }

@@ -153,10 +153,9 @@ func planLiveSeek(
 	if err != nil {
 		return nil, err
 	}
-	audit.WarnUnlessRecorded(c, state)
 
 	output := newProgress(c, id)
-	if err := output.fitSeekToFramework(ctx, kafka, state, &cmd); err != nil {
+	if err := output.fitSeekToFramework(state, &cmd); err != nil {
 		return nil, err
 	}
 	committed, err := kafka.CommittedOffsets(ctx, id)

@@ -45,7 +45,7 @@ func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 		phrase.Fprintf(out, "None of these partitions is assigned at present.\n")
 	default:
 		printImpact(out, s.state, s.cmd.Targets)
-		s.printRemoval(s.state, &s.cmd, s.stalled)
+		s.printRemoval(&s.cmd, s.stalled)
 	}
 }
 

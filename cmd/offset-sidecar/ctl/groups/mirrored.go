@@ -78,8 +78,6 @@ func (k *kafkaClient) checkMirrored(ctx context.Context, changed []position) err
 	}
 
 	switch {
-	case state.OffsetCopy == nil:
-		return errors.New("the active sidecar runs an older version, which cannot confirm it")
 	case areMirrored(changed, state.OffsetCopy.Pending):
 		return nil
 	case state.OffsetCopy.Problem != "":

@@ -143,7 +143,6 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		return false, fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
 	}
 
-	audit.WarnUnlessRecorded(p.invocation, d)
 	p.planned = d
 	p.before = d.Control.Pauses.WithoutHolds()
 	p.keptOut = d.Control.KeepsOut
@@ -159,7 +158,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	p.warnAboutFramework(d, group.PauseAction)
 	if len(d.Members) > 0 && !frameworkOf(d).ChecksAssignment {
 		printImpact(out, d, p.cmd.Targets)
-		p.printRemoval(d, &p.cmd, p.stalled)
+		p.printRemoval(&p.cmd, p.stalled)
 	}
 
 	p.planStarts(ctx, d)
@@ -208,16 +207,13 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	phrase.Fprintf(p.invocation.Stdout, "Resuming %s.\n", p.describe(p.cmd.Targets))
 	if len(d.Members) > 0 {
 		printImpact(p.invocation.Stdout, d, nil)
-		p.printRemoval(d, &p.cmd, p.stalled)
+		p.printRemoval(&p.cmd, p.stalled)
 	}
 
 	p.resumed, err = p.partitionsToReassign(ctx, d)
 	p.uncommitted = pausedWithoutOffset(d, p.resumed)
 	if len(d.Members) == 0 {
 		p.uncommitted = p.heldIn(d)
-	}
-	if err == nil && !d.KeepsHolds && len(p.uncommitted) > 0 {
-		return false, p.unsafeResumeError(d)
 	}
 	return true, err
 }

@@ -42,8 +42,6 @@ func (p *pauseChange) hasUncopiedStart(d *group.Description) bool {
 func (p *pauseChange) copyError(ctx context.Context, d *group.Description) error {
 	var problem string
 	switch {
-	case d.PauseCopy == nil:
-		problem = "the active sidecar runs an older version"
 	case d.PauseCopy.Problem != "":
 		problem = phrase.Escape(d.PauseCopy.Problem)
 	case p.hasUncopiedStart(d):

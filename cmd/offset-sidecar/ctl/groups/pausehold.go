@@ -9,7 +9,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // The sidecars do not resume a partition without an offset. This file reports those that a resume leaves behind.
@@ -60,17 +59,5 @@ func (p *pauseChange) holdError(d *group.Description, held []uncommitted) error 
 		text.WriteString("Until then, none of the group's members can join.\n")
 	}
 	p.printChoice(&text, d, held)
-	return errors.New(strings.TrimSpace(text.String()))
-}
-
-// olderResumeRisk says what a sidecar without holds does with some partitions.
-const olderResumeRisk = "the group has no offset in %s, and the active sidecar runs an older version, whose resume " +
-	"makes a consumer with auto.offset.reset=latest skip the records of the pause. Seek first.\n"
-
-// unsafeResumeError refuses a resume that such a sidecar would carry out.
-func (p *pauseChange) unsafeResumeError(d *group.Description) error {
-	var text strings.Builder
-	phrase.Fprintf(&text, olderResumeRisk, listUncommitted(p.uncommitted))
-	p.printChoice(&text, d, p.uncommitted)
 	return errors.New(strings.TrimSpace(text.String()))
 }

@@ -71,8 +71,6 @@ func (p *pauseChange) planStarts(ctx context.Context, d *group.Description) {
 			u.whyUnsafe = "the group has never committed"
 		case u.end-u.start > maxReplayedRecords:
 			u.whyUnsafe = "the log has more than " + phrase.Quantity(maxReplayedRecords, "record")
-		case !d.AppliesStarts:
-			u.whyUnsafe = "a sidecar runs an older version"
 		default:
 			p.cmd.Starts = append(p.cmd.Starts, group.Target{Topic: u.Topic, Partition: u.Index, Offset: u.start})
 		}
@@ -269,11 +267,7 @@ func (p *pauseChange) printHolds(d *group.Description, unsafe []uncommitted) {
 	}
 
 	stderr := p.invocation.Stderr
-	if d.KeepsHolds {
-		phrase.Fprintf(stderr, "warning: %s.\n", report.HoldReason(listUncommitted(unsafe)))
-	} else {
-		phrase.Fprintf(stderr, "warning: "+olderResumeRisk, listUncommitted(unsafe))
-	}
+	phrase.Fprintf(stderr, "warning: %s.\n", report.HoldReason(listUncommitted(unsafe)))
 	if len(reasons) > 0 {
 		phrase.Fprintf(stderr, "The pause stores none, because %s.\n", strings.Join(reasons, ", or "))
 	}

@@ -29,11 +29,6 @@ const (
 
 	// removalHintAfter is longer than a member that is not busy takes to notice a rebalance.
 	removalHintAfter = 6 * time.Second
-
-	cannotRemoveWarning = "warning: the active sidecar runs an older version, which ignores --release-timeout and " +
-		"waits for a hung member until its max.poll.interval.ms; restart any member that hangs"
-	removesAnyWarning = "warning: the active sidecar runs an older version, whose seek removes any member that takes " +
-		"over 15s; if a batch can take longer, set --release-timeout above that"
 )
 
 func checkReleaseTimeout(c *subcommand.Invocation) error {
@@ -70,17 +65,9 @@ func addStalled(cmd *group.Command, d *group.Description) (names []group.MemberN
 }
 
 // printRemoval prints which members a command may remove.
-func (p *progress) printRemoval(d *group.Description, cmd *group.Command, stalled []group.MemberName) {
-	isSeek := cmd.Action == group.SeekAction
+func (p *progress) printRemoval(cmd *group.Command, stalled []group.MemberName) {
 	removal := cmd.Removal()
-	switch {
-	case !isSeek && !d.AppliesRemoval:
-		phrase.Fprintf(p.invocation.Stderr, "%s\n", cannotRemoveWarning)
-		return
-	case isSeek && !d.KnowsFrameworks && cmd.DeadlineMillis == 0:
-		phrase.Fprintf(p.invocation.Stderr, "%s\n", removesAnyWarning)
-		return
-	case removal == nil:
+	if removal == nil {
 		return
 	}
 
@@ -97,11 +84,8 @@ func (p *progress) printRemoval(d *group.Description, cmd *group.Command, stalle
 // removalHint returns how to end the wait for members that will not be removed, or "" if there are none.
 func (p *pauseChange) removalHint(d *group.Description) string {
 	isKept := func(m group.MemberName) bool { return !d.Control.Removal.Covers(m.ID) }
-	switch {
-	case !slices.ContainsFunc(blockers(d), isKept):
+	if !slices.ContainsFunc(blockers(d), isKept) {
 		return ""
-	case !d.AppliesRemoval:
-		return cannotRemoveWarning
 	}
 
 	flags := topicArgs(p.cmd.Targets...)
@@ -116,7 +100,7 @@ func (p *pauseChange) removalHint(d *group.Description) string {
 func (s *liveSeek) removalHint() string {
 	isKept := func(m group.MemberName) bool { return !s.state.Control.SeekRemoves(m.ID) }
 	waiting := s.withheld()
-	if !s.state.KnowsFrameworks || len(waiting) == 0 || !slices.ContainsFunc(blockers(s.state), isKept) {
+	if len(waiting) == 0 || !slices.ContainsFunc(blockers(s.state), isKept) {
 		return ""
 	}
 

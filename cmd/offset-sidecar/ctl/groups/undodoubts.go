@@ -16,7 +16,7 @@ import (
 // markDoubts keeps the plan from restoring the offsets that a history has, but that may not be the right ones.
 func (p *undoPlan) markDoubts() {
 	lacksKafka := p.kafkaErr != nil && !errors.Is(p.kafkaErr, errNotMirrored)
-	mayMissResets := lacksKafka && (p.local.Upstream || p.hasUnmarkedImports())
+	mayMissResets := lacksKafka && p.local.Upstream
 
 	for partition, past := range p.offsets {
 		// Kafka deletes a group's offsets along with their topic. With a topic id, dropInvalid knows better.

@@ -61,7 +61,7 @@ func (p *undoPlan) isTimeOf(c group.Commit) bool { return c.At.UnixMilli() == p.
 // hasGapAfter reports whether a gap follows an entry. later has the partition's later entries, oldest first.
 func (p *undoPlan) hasGapAfter(entry group.Commit, later []group.Commit) bool {
 	if len(later) > 0 {
-		return later[0].Imported || p.mayHideAdoption(later) || p.mayHideImport(entry, later[0])
+		return later[0].Imported || p.mayHideAdoption(later)
 	}
 
 	// A transactional group's offsets are upstream too, but the sidecars see its commits.
@@ -78,19 +78,10 @@ func (p *undoPlan) mayHideAdoption(entries []group.Commit) bool {
 		return false
 	}
 
-	// The absence of an import proves something only if it would have been marked, and not been thinned out yet.
-	wouldShowImport := p.local.MarksImports && p.local.Now.Sub(entries[0].At) < unthinnedFor
+	// The absence of an import proves something only if it would not have been thinned out yet.
+	wouldShowImport := p.local.Now.Sub(entries[0].At) < unthinnedFor
 	return entries[1].Imported || !wouldShowImport
 }
-
-// mayHideImport reports whether an older sidecar serves the history, and the group had time to become idle, and so to
-// be released to Kafka, between two entries.
-func (p *undoPlan) mayHideImport(entry, next group.Commit) bool {
-	return p.hasUnmarkedImports() && next.At.Sub(entry.At) >= ownership.DefaultIdleAfter
-}
-
-// hasUnmarkedImports reports whether the sidecars' history may have imports that look like ordinary commits.
-func (p *undoPlan) hasUnmarkedImports() bool { return !p.local.MarksImports && !p.isPrivate }
 
 // ignoreGaps makes the plan use the sidecars' last entry before each gap, with a warning.
 func (p *undoPlan) ignoreGaps(c *subcommand.Invocation) {

@@ -19,7 +19,7 @@ type commits [][4]int64
 const imported = 1
 
 func historyOf(all commits) *lag.CommitHistory {
-	history := &lag.CommitHistory{MarksImports: true, Now: time.Unix(200, 0)}
+	history := &lag.CommitHistory{Now: time.Unix(200, 0)}
 	for _, c := range all {
 		history.Commits = append(history.Commits, group.Commit{
 			Topic: "t", Partition: int32(c[0]), Offset: c[1], At: time.Unix(c[2], 0), Imported: c[3] == imported,
@@ -61,9 +61,8 @@ func planOf(sidecars, kafka commits, prepare func(*undoPlan)) *undoPlan {
 	return p
 }
 
-func handedOver(p *undoPlan)    { p.local.Upstream = true }
-func servedByOlder(p *undoPlan) { p.local.MarksImports = false }
-func anHourLater(p *undoPlan)   { p.local.Now = p.local.Now.Add(time.Hour) }
+func handedOver(p *undoPlan)  { p.local.Upstream = true }
+func anHourLater(p *undoPlan) { p.local.Now = p.local.Now.Add(time.Hour) }
 func movedInKafka(p *undoPlan) {
 	p.current.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: "t", At: 77}})
 }
@@ -166,11 +165,8 @@ func TestUndoRefusesTopicThatMayHaveBeenRecreated(t *testing.T) {
 
 func TestUndoSuspectsGapsInHistoriesOfOlderVersions(t *testing.T) {
 	undoCases{
-		"adoption":          {commits{{0, 11, 110, imported}, {0, -1, 110}, {0, 10, 90}}, nil, nil, "t-0"},
-		"thinned adoption":  {commits{{0, 12, 180}, {0, -1, 110}, {0, 10, 90}}, nil, anHourLater, "t-0"},
-		"unmarked adoption": {commits{{0, 11, 110}, {0, -1, 110}, {0, 10, 90}}, nil, servedByOlder, "t-0"},
-		"idle group":        {commits{{0, 11, 150}, {0, 10, 20}}, nil, servedByOlder, "t-0"},
-		"running group":     {commits{{0, 11, 103}, {0, 10, 98}}, nil, servedByOlder, "0:10"},
+		"adoption":         {commits{{0, 11, 110, imported}, {0, -1, 110}, {0, 10, 90}}, nil, nil, "t-0"},
+		"thinned adoption": {commits{{0, 12, 180}, {0, -1, 110}, {0, 10, 90}}, nil, anHourLater, "t-0"},
 	}.check(t)
 }
 

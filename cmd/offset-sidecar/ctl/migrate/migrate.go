@@ -44,6 +44,9 @@ func adopt(c *subcommand.Invocation) error {
 	if c.IsSet("check") {
 		return checks.AdoptCheck(c)
 	}
+	if _, err := subcommand.OutputFormat(c, "table", "json"); err != nil {
+		return err
+	}
 	if c.IsSet("admin") {
 		phrase.Fprintf(c.Stderr, "warning: --admin does not choose the sidecars that adopt a group; "+
 			"set --bootstrap to the --listen address of one of them\n")
@@ -204,8 +207,8 @@ func (m *migration) printUndo() {
 		opposite, remote.ExecuteFlags(m.c), phrase.GroupArgs(m.groups...))
 }
 
-// printWarnings names the groups whose last migration did not copy all of their configuration. It ignores errors, which
-// older sidecars return.
+// printWarnings names the groups whose last migration did not copy all of their configuration. The migration has
+// succeeded, so errors are ignored.
 func (m *migration) printWarnings(ctx context.Context) {
 	resp, err := command.HomesRequest(command.WarningQuery, m.groups, true).RequestWith(ctx, m.kafka.Raw)
 	if err != nil {
@@ -234,12 +237,8 @@ type migrationOutput struct {
 
 func newMigrationOutput(c *subcommand.Invocation) migrationOutput {
 	out := migrationOutput{c: c, format: c.String("output"), progress: c.Stdout}
-	switch out.format {
-	case "json":
+	if out.format == "json" {
 		out.progress = c.Stderr
-	case "table", "": // 'handover' has no --output
-	default: // not an error, because older versions accept any value
-		phrase.Fprintf(c.Stderr, "warning: ignoring --output %q: expected table or json\n", out.format)
 	}
 	return out
 }

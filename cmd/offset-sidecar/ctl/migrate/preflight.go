@@ -49,10 +49,6 @@ func (m *migration) checkAdoptable(ctx context.Context) (notices map[string]stri
 			}
 			notices[id] = notice
 		}
-		if m.kafka.IsTransactional(ctx, id) {
-			notices[id] = fmt.Sprintf("warning: group %s commits offsets in transactions. %s.",
-				id, checks.TransactionalWarning)
-		}
 		return false
 	})
 	return notices, nil

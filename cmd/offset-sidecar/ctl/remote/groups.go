@@ -28,7 +28,7 @@ func (k *Kafka) CommittedOffsetsFrom(
 	if errors.Is(err, kerr.OperationNotAttempted) { // see api.StoredOffsetsClientID
 		return nil, errors.New("its offsets are in the upstream cluster, which is unreachable")
 	}
-	if errors.Is(err, kerr.CoordinatorLoadInProgress) || errors.Is(err, kerr.NotCoordinator) { // older sidecars use the latter
+	if errors.Is(err, kerr.CoordinatorLoadInProgress) {
 		return nil, WithUpstreamMembersHint(k.WrapErr("fetching offsets of group "+phrase.Group(group), err), group)
 	}
 	if err != nil {
