@@ -27,8 +27,8 @@ const module = "github.com/offset-sidecar/offset-sidecar"
 // stateMachines get the time, ids and topics as input, so that scripts and simulations can replay them.
 const stateMachines = "./coordinator/group ./coordinator/ownership ./proxy/acl ./backfill/part"
 
-const testHelpers = "./internal/cmdtest ./internal/loopback ./internal/memnet ./internal/syncbuf ./internal/testseed " +
-	"./internal/tier ./internal/tlstest ./internal/wait ./cmd/offset-sidecar/sidecartest " +
+const testHelpers = "./internal/bigkafka ./internal/cmdtest ./internal/loopback ./internal/memnet ./internal/syncbuf " +
+	"./internal/testseed ./internal/tier ./internal/tlstest ./internal/wait ./cmd/offset-sidecar/sidecartest " +
 	"./coordinator/coordinatortest ./replicate/peer/peertest"
 
 // prohibitions lists direct imports that would break the architecture, beyond the order of the top-level folders
