@@ -73,8 +73,8 @@ type Config struct {
 	// ElectionTimeout is at most raft's. A read barrier covers heartbeats for this long after it started. If
 	// it is 0, every heartbeat needs a new barrier.
 	ElectionTimeout time.Duration
-	// AllowsControl reports whether every sidecar that can become active knows seeks and pauses. It may be nil.
-	AllowsControl func() bool
+	// AllowsLargeSeeks reports whether every sidecar that can become active can read a compressed seek. It may be nil.
+	AllowsLargeSeeks func() bool
 	// AddPods names the members' pods in the response to a seek or pause, outside the event loop. It may be nil.
 	AddPods func(*group.Description)
 	// Memory is the process's memory limit in bytes, or 0 for none. backlog.go describes how it is divided.

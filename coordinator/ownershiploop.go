@@ -53,16 +53,16 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 		StalledMembers:        c.stalledMembers,
 	}
 	c.router = router.New(router.Config{
-		Loop:          routerLoop{c},
-		Sessions:      c.sessions,
-		Ownership:     c.ownershipConfig,
-		Mirror:        c.mirror,
-		Upstream:      upstream,
-		Logger:        c.logger,
-		Metrics:       c.metrics,
-		Tracer:        c.config.Tracer,
-		AllowsControl: c.config.AllowsControl,
-		AddPods:       c.config.AddPods,
+		Loop:             routerLoop{c},
+		Sessions:         c.sessions,
+		Ownership:        c.ownershipConfig,
+		Mirror:           c.mirror,
+		Upstream:         upstream,
+		Logger:           c.logger,
+		Metrics:          c.metrics,
+		Tracer:           c.config.Tracer,
+		AllowsLargeSeeks: c.config.AllowsLargeSeeks,
+		AddPods:          c.config.AddPods,
 	})
 	c.resetState()
 	return c.mirror

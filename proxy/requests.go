@@ -204,7 +204,11 @@ func (c *conn) readForSidecars(h wire.RequestHeader, r *route, total int) error 
 // inspect routes a request by its body, without consuming it.
 func (c *conn) inspect(h wire.RequestHeader, r *route, total int) (*route, error) {
 	q := request{RequestHeader: h, size: total, client: c.clientOf(h)}
-	if total <= maxInspectBytes {
+	limit := maxInspectBytes
+	if h.APIKey == int16(kmsg.IncrementalAlterConfigs) {
+		limit = wire.MaxCommand
+	}
+	if total <= limit {
 		if err := c.in.fill(total); err != nil {
 			return r, err
 		}

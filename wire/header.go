@@ -150,16 +150,19 @@ func SASLErrorCode(key, version int16, frame []byte) (int16, error) {
 }
 
 // Size limits for decoding requests other than group requests. MaxDecoded applies to those with an entry per consumed
-// partition, and maxDecodedOther to the rest.
+// partition, MaxCommand to IncrementalAlterConfigs, which carries the sidecars' commands, and maxDecodedOther to the rest.
 const (
 	maxDecodedOther = 256 << 10
 	MaxDecoded      = 1 << 20
+	MaxCommand      = 6 << 20
 )
 
 func decodeLimit(key int16) int {
 	switch kmsg.Key(key) {
 	case kmsg.Fetch, kmsg.ListOffsets, kmsg.OffsetForLeaderEpoch:
 		return MaxDecoded
+	case kmsg.IncrementalAlterConfigs:
+		return MaxCommand
 	}
 	return maxDecodedOther
 }

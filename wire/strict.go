@@ -20,6 +20,7 @@ type field struct {
 	size                   int
 	minVersion, maxVersion int16   // inclusive range of versions that have the field
 	nullableFrom           int16   // the first version in which it may be null
+	isUnlimited            bool    // a string that may exceed maxString
 	fields                 []field // members of a struct or list element
 }
 
@@ -36,6 +37,13 @@ func str(from, to int16) field {
 }
 func nullStr(from int16) field {
 	return field{kind: kindString, minVersion: from, maxVersion: always, nullableFrom: from}
+}
+
+// configValue is the value of a configuration. Unlike Kafka: it may be long, because it carries the sidecars' commands.
+func configValue() field {
+	f := nullStr(0)
+	f.isUnlimited = true
+	return f
 }
 func bytesField() field { return field{kind: kindBytes, maxVersion: always, nullableFrom: never} }
 func strs(from int16) field {
@@ -149,7 +157,7 @@ var otherRequests = map[int16][]field{
 	35: {structs(str(0, always), int32s()).nullFrom(0)},                                                               // DescribeLogDirs
 	37: {structs(str(0, always), num(4, 0), structs(int32s()).nullFrom(0)), num(4, 0), num(1, 0)},                     // CreatePartitions
 	43: {num(1, 1), structs(str(0, always), int32s()).nullFrom(0), num(4, 0)},                                         // ElectLeaders
-	44: {structs(num(1, 0), str(0, always), structs(str(0, always), num(1, 0), nullStr(0))), num(1, 0)},               // IncrementalAlterConfigs
+	44: {structs(num(1, 0), str(0, always), structs(str(0, always), num(1, 0), configValue())), num(1, 0)},            // IncrementalAlterConfigs
 	45: {num(4, 0), num(1, 1), structs(str(0, always), structs(num(4, 0), int32s().nullFrom(0)))},                     // AlterPartitionReassignments
 	46: {num(4, 0), structs(str(0, always), int32s()).nullFrom(0)},                                                    // ListPartitionReassignments
 	57: {num(4, 0), structs(str(0, always), num(2, 0), num(1, 0).until(0), num(1, 1)), num(1, 1)},                     // UpdateFeatures
@@ -183,7 +191,11 @@ func (r *reader) checkStruct(fields []field, version int16) {
 		case kindFixed:
 			r.skip(f.size)
 		case kindString:
-			r.skipString(nullable)
+			if f.isUnlimited && r.flexible {
+				r.skipBytes(nullable) // the same encoding
+			} else {
+				r.skipString(nullable)
+			}
 		case kindBytes:
 			r.skipBytes(nullable)
 		case kindNumberArray:

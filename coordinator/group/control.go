@@ -53,9 +53,10 @@ type control struct {
 
 	writeDue          controlWrite
 	revocation        revocation
-	removalSince      time.Time            // when the deadline of Removal began
-	backlogAdvancedAt map[uint32]time.Time // by readerID: see isBacklogProgress
-	fenced            map[string]bool      // the client ids of the members that removeAllMembers has removed
+	removalSince      time.Time                    // when the deadline of Removal began
+	backlogAdvancedAt map[uint32]time.Time         // by readerID: see isBacklogProgress
+	assignments       map[string]decodedAssignment // by member id; a cache that each tick empties
+	fenced            map[string]bool              // the client ids of the members that removeAllMembers has removed
 }
 
 // install replaces the replicated state, and makes c the control of its group if it is not already.
@@ -65,6 +66,7 @@ func (c *control) install(s *State, state Control) {
 	c.timer.handler = c
 	if c.backlogAdvancedAt == nil {
 		c.backlogAdvancedAt = map[uint32]time.Time{}
+		c.assignments = map[string]decodedAssignment{}
 	}
 
 	if s.controls == nil {
@@ -217,6 +219,7 @@ func (c *control) advanceConsumer(s *State, g *consumerGroup) {
 
 // expire is the control's tick. It does everything that depends on time rather than on a request.
 func (c *control) expire(s *State) {
+	clear(c.assignments)
 	c.endPauses(s)
 	c.endAssignmentDelay(s)
 	if c.writeDue == writeAtNextTick {

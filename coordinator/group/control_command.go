@@ -18,8 +18,14 @@ const outsideCommitWindow = 30 * time.Second
 
 // Pauses and seeks share one record. A new command may fill only part of it, because it grows as the seeks progress.
 const (
-	maxSeekBytes  = maxRecordBytes / 2
 	maxPauseBytes = 64 << 10
+	// maxPlainSeekBytes is what fits without compression.
+	maxPlainSeekBytes = maxRecordBytes / 2
+	// maxSeekBytes limits the seeks before compression, and so the time that writing them takes.
+	maxSeekBytes = 8 << 20
+	// maxDeflatedSeekBytes limits them afterward, with seekGrowth for each: a reader, a time and two offsets.
+	maxDeflatedSeekBytes = maxPlainBytes - 2*maxPauseBytes
+	seekGrowth           = 28
 )
 
 // Action is what a Command does.
@@ -70,6 +76,9 @@ type Command struct {
 	Stalled []string `json:"stalled,omitempty"`
 	// Starts has the offsets that a pause stores in those of its partitions that are consumed, but have none.
 	Starts []Target `json:"starts,omitempty"`
+
+	// NeedsPlainRecord is set by the sidecar while one that could take over cannot read a compressed record.
+	NeedsPlainRecord bool `json:"-"`
 }
 
 // attempt is what a group's records show about earlier copies of a command, which is sent again after a failover.
@@ -176,17 +185,30 @@ func (c *control) planSeek(s *State, cmd *Command, topics Topics) (Control, *Pro
 	planned.Seeks = mergeSeeks(c.Seeks, added)
 
 	// If space is short, forget the seeks that are kept only to be reported.
-	if len(encodeJSON(planned.Seeks)) > maxSeekBytes {
+	if len(encodeJSON(planned.Seeks)) > maxPlainSeekBytes {
 		planned.Seeks = slices.DeleteFunc(planned.Seeks, func(seek Seek) bool { return !seek.isNeeded() })
 	}
+	return planned, checkSize(planned.Seeks, cmd)
+}
 
-	if len(encodeJSON(planned.Seeks)) > maxSeekBytes {
-		return Control{}, &Problem{
-			Cause: "too many partitions would be following a seek at once",
-			Hint:  "seek one topic at a time, and wait until each has been replayed, and a minute more",
+// checkSize returns why the seeks may not fit into the control record until they have ended, or nil.
+func checkSize(seeks []Seek, cmd *Command) *Problem {
+	plain := encodeJSON(seeks)
+	switch {
+	case len(plain) <= maxPlainSeekBytes:
+		return nil
+	case cmd.NeedsPlainRecord:
+		return &Problem{
+			Cause: fmt.Sprintf("some sidecars run 0.8.0, and would lose a seek of %d partitions in a failover", len(seeks)),
+			Hint:  "finish the upgrade first ('offset-sidecar members' lists the versions), or seek one topic at a time",
+		}
+	case len(plain) > maxSeekBytes || len(deflate(plain))+seekGrowth*len(seeks) > maxDeflatedSeekBytes:
+		return &Problem{
+			Cause: fmt.Sprintf("%d partitions would be following a seek at once, which is too many", len(seeks)),
+			Hint:  "seek some of them, and wait until those have been replayed, and a minute more",
 		}
 	}
-	return planned, nil
+	return nil
 }
 
 func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) {

@@ -11,9 +11,9 @@ import (
 const (
 	keepEventsFor  = 30 * 24 * time.Hour // like the commit history
 	maxEvents      = 100
-	maxEventsBytes = 64 << 10 // the newest event and the newest seek are kept regardless
+	maxEventsBytes = 64 << 10 // apart from the newest event, and the newest that has moved offsets
 
-	maxOverwriteBytes = maxRecordBytes - 2*maxEventsBytes // about 6,000 partitions
+	maxOverwriteBytes = maxPlainBytes - 2*maxEventsBytes // about 6,000 partitions
 
 	// OverwriteShownFor is how long an overwrite is reported. The same one is not recorded again during that time.
 	OverwriteShownFor = 24 * time.Hour
@@ -128,17 +128,25 @@ func (s *State) addEvent(id string, events []Event, cmd *Command) {
 // addMoves adds seeks that were just written to the events of their commands.
 func (s *State) addMoves(id string, seeks []*Seek) {
 	events := DecodeEvents(s.Lookup(EventsRecord, id))
-	for _, seek := range seeks {
-		position := indexOfEvent(events, seek.Command)
-		if position < 0 {
-			continue
+	type movedBy struct {
+		command   string
+		partition Partition
+	}
+	isRecorded := map[movedBy]bool{}
+	for _, event := range events {
+		for _, move := range event.Moves {
+			isRecorded[movedBy{event.ID, move.partition()}] = true
 		}
-		event := &events[position]
+	}
 
+	for _, seek := range seeks {
 		// A failover can make a seek write twice. The first move has the offset that was really replaced.
-		if slices.ContainsFunc(event.Moves, func(m Move) bool { return m.partition() == seek.partition() }) {
+		position := indexOfEvent(events, seek.Command)
+		if position < 0 || isRecorded[movedBy{seek.Command, seek.partition()}] {
 			continue
 		}
+
+		event := &events[position]
 		event.Moves = append(event.Moves, Move{
 			Topic:     seek.Topic,
 			TopicID:   seek.TopicID,
@@ -153,7 +161,7 @@ func (s *State) addMoves(id string, seeks []*Seek) {
 
 // putEvents stores the events without the oldest ones beyond the limits.
 func (s *State) putEvents(id string, events []Event) {
-	Editor{s}.Put(EventsRecord, id, encodeJSON(trimEvents(events, s.now)))
+	Editor{s}.Put(EventsRecord, id, encodeRecord(trimEvents(events, s.now)))
 }
 
 // trimEvents drops the oldest events while they are too old, too many or too large. It always keeps the newest. The
@@ -166,9 +174,21 @@ func trimEvents(events []Event, now time.Time) []Event {
 		}
 	}
 
+	// That one does not count, or a large seek would leave no space for the events after it.
+	sizeOf := func(event Event) int {
+		if event.ID == lastWithMoves {
+			return 0
+		}
+		return len(encodeJSON(event))
+	}
+	size := 0
+	for _, event := range events {
+		size += sizeOf(event)
+	}
+
 	for i := 0; i < len(events)-1; {
 		isTooOld := now.Sub(events[i].At) > keepEventsFor
-		allFit := len(events) <= maxEvents && len(encodeJSON(events)) <= maxEventsBytes
+		allFit := len(events) <= maxEvents && size <= maxEventsBytes
 
 		switch {
 		case !isTooOld && allFit:
@@ -176,6 +196,7 @@ func trimEvents(events []Event, now time.Time) []Event {
 		case !isTooOld && events[i].ID == lastWithMoves:
 			i++
 		default:
+			size -= sizeOf(events[i])
 			events = slices.Delete(events, i, i+1)
 		}
 	}

@@ -24,3 +24,11 @@ func TestOverwriteFitsARecordAndIsNotRepeated(t *testing.T) {
 		t.Errorf("the record has %d bytes and %d events", len(value), len(events))
 	}
 }
+
+func TestLargeSeekLeavesSpaceForLaterEvents(t *testing.T) {
+	now := time.UnixMilli(1e12)
+	events := []Event{{ID: "seek", At: now, Moves: make([]Move, 10_000)}, {ID: "pause", At: now}, {ID: "resume", At: now}}
+	if kept := trimEvents(events, now); len(kept) != 3 {
+		t.Errorf("%d of 3 events are kept", len(kept))
+	}
+}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"iter"
 	"slices"
 
@@ -25,9 +26,40 @@ func (c *control) ownsAny(member string, matches func(Partition) bool) bool {
 	return false
 }
 
-// owns is ownsAny for one partition.
+// owns is ownsAny for one partition. A commit asks that for each of its partitions, so it does not search.
 func (c *control) owns(member string, p Partition) bool {
-	return c.ownsAny(member, func(owned Partition) bool { return owned == p })
+	switch g := c.group.machine().(type) {
+	case *classicGroup:
+		if m := g.byID[member]; m != nil {
+			return c.decodedAssignment(m).partitions[p]
+		}
+	case *consumerGroup:
+		if m, topic := g.byID[member], g.topics.byName[p.Topic]; m != nil && topic != nil {
+			_, isOwned := m.assignmentEpochOf(partitionID{topic.id, p.Index})
+			return isOwned
+		}
+	}
+	return false
+}
+
+// decodedAssignment is the assignment of a classic member as a set.
+type decodedAssignment struct {
+	encoded    []byte
+	partitions map[Partition]bool
+}
+
+func (c *control) decodedAssignment(m *member) decodedAssignment {
+	decoded := c.assignments[m.id]
+	if bytes.Equal(decoded.encoded, m.assignment) {
+		return decoded
+	}
+
+	decoded = decodedAssignment{m.assignment, map[Partition]bool{}}
+	for _, p := range c.ownedBy(m.id) {
+		decoded.partitions[p] = true
+	}
+	c.assignments[m.id] = decoded
+	return decoded
 }
 
 // ownedBy returns the partitions for which owns is true.

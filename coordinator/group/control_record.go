@@ -2,11 +2,8 @@ package group
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
 	"slices"
-
-	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // largeSeekPartitions is the number of seeks above which the control record is too large to write for every request.
@@ -110,9 +107,6 @@ func (s *State) deleteControl(id string) {
 	s.forgetMoves(id)
 }
 
-// controlVersion starts the values of the control and events records. JSON follows it.
-const controlVersion int16 = 1
-
 // encodeControl returns the value of a control record. It hides the deferred commits from 0.8.0, which would store them
 // after a failover whatever the consumers have read.
 func encodeControl(c Control) []byte {
@@ -121,7 +115,7 @@ func encodeControl(c Control) []byte {
 		seek := &c.Seeks[i]
 		seek.Held, seek.Deferred = seek.Deferred, 0
 	}
-	return encodeJSON(c)
+	return encodeRecord(c)
 }
 
 // decodeControl is the inverse of encodeControl.
@@ -132,19 +126,4 @@ func decodeControl(value []byte) (c Control) {
 		seek.Deferred, seek.Held = cmp.Or(seek.Held, seek.Deferred), 0
 	}
 	return c
-}
-
-// encodeJSON returns the value of a control or events record.
-func encodeJSON(v any) []byte {
-	// Marshal fails only for a year beyond 9999, which was rejected when the command was decoded.
-	text, _ := json.Marshal(v)
-	return append([]byte{0, byte(controlVersion)}, text...)
-}
-
-// decodeJSON is the inverse of encodeJSON. It leaves v empty if the value is missing or from a newer version.
-func decodeJSON(value []byte, v any) {
-	r := kbin.Reader{Src: value}
-	if r.Int16() == controlVersion {
-		_ = json.Unmarshal(r.Src, v)
-	}
 }

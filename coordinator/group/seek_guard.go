@@ -210,7 +210,7 @@ func (c *control) noteReached(s *State, seek *Seek) {
 		s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Deferred, seek.reader.deferredMetadata)
 	}
 	seek.settle()
-	c.markChanged(s)
+	c.markProgress(s)
 }
 
 // checkDeferredCommits drops the deferred commits of members that have left, whose replay may have been cut short. It

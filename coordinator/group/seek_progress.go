@@ -60,6 +60,7 @@ type Seek struct {
 	strayingSince     time.Time // when the owner was first reported to read elsewhere
 	logEnd            int64     // at some time after the offset was written
 	hasLogEnd         bool
+	watchID           uint64 // 0 until it is needed
 }
 
 // seekProgress has the replicated fields of a Seek that its consumers change.

@@ -74,9 +74,12 @@ func (r *readerEvidence) forgetReached() { r.reachedAt = time.Time{} }
 
 // watchID identifies the seek among those of all groups, on every sidecar.
 func (c *control) watchID(seek *Seek) uint64 {
-	h := fnv.New64a()
-	fmt.Fprintf(h, "%q %q %d %q", c.group.id, seek.Topic, seek.Partition, seek.Command)
-	return h.Sum64()
+	if seek.watchID == 0 {
+		h := fnv.New64a()
+		fmt.Fprintf(h, "%q %q %d %q", c.group.id, seek.Topic, seek.Partition, seek.Command)
+		seek.watchID = h.Sum64()
+	}
+	return seek.watchID
 }
 
 // eachWatched calls visit for every seek whose Fetch requests are of interest, in a stable order.

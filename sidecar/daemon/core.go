@@ -85,7 +85,7 @@ func (s *Sidecar) openCore(cluster *replicate.ClusterConfig) (c *core, err error
 	}
 	config := s.config.Coordinator
 	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout/2, s.tracer
-	config.AllowsControl, config.AddPods = s.allowsControl, s.addPods
+	config.AllowsLargeSeeks, config.AddPods = s.allowsLargeSeeks, s.addPods
 	config.Memory, config.Group.Catalog = s.config.Memory, s.topicUpstream
 	c.coordinator = coordinator.New(config, c.node, s.topicUpstream, s.logger, s.metrics)
 	c.coordinator.RelayTo(s.topicUpstream)

@@ -16,7 +16,7 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 	if cluster == nil || err != nil {
 		return nil, err
 	}
-	cluster.Level = currentLevel
+	cluster.Level = featureLevel
 	cluster.Scope = s.identity.Scope()
 	cluster.Upstream = s.upstream
 

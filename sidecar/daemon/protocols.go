@@ -1,16 +1,14 @@
 package daemon
 
-// Feature levels. A feature is available once every sidecar that can become active has its level.
-const (
-	consumerProtocolLevel = 1 // KIP-848
-	controlLevel          = 2 // live seeks and pauses
-	currentLevel          = controlLevel
-)
+// featureLevel tells peers what this version can serve when it is active. 0.8.0 has level 2, and cannot read the record of
+// a large seek.
+const featureLevel = 3
 
-func (s *Sidecar) allowsControl() bool { return s.node().Level() >= controlLevel }
+// allowsLargeSeeks reports whether every sidecar that can become active has our level.
+func (s *Sidecar) allowsLargeSeeks() bool { return s.node().Level() >= featureLevel }
 
 // offersConsumerProtocol reports whether to advertise KIP-848 to clients. The proxy also requires an upstream Metadata
 // version that can carry topic ids.
 func (s *Sidecar) offersConsumerProtocol() bool {
-	return s.config.Proxy.ConsumerProtocol && s.node().Level() >= consumerProtocolLevel && !s.upstream.LacksTopicIDs()
+	return s.config.Proxy.ConsumerProtocol && !s.upstream.LacksTopicIDs()
 }

@@ -83,6 +83,7 @@ func (rt *Router) runCommand(now time.Time, by *group.Client, req *kmsg.Incremen
 		return errDiskFull
 	}
 
+	cmd.NeedsPlainRecord = rt.allowsLargeSeeks != nil && !rt.allowsLargeSeeks()
 	var err error
 	rt.loop.Edit(now, func(editor group.Editor) { err = editor.Run(id, cmd, rt.config.Topics, req.ValidateOnly) })
 	if err == nil && !req.ValidateOnly {
@@ -166,7 +167,7 @@ func parseCommand(req *kmsg.IncrementalAlterConfigsRequest) (cmd *group.Command,
 	return cmd, nil
 }
 
-// checkControl returns an error if the sidecars' versions, or the group's owner or import state, rule out a command.
+// checkControl returns an error if the group's owner or import state rules out a command.
 // Package group checks the rest.
 func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) error {
 	owner := rt.loop.Machine().Owner(id)
@@ -178,9 +179,6 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) err
 	case cmd.Action == group.ResumeAction && exists:
 		// Nothing may keep an operator from lifting a pause.
 		return nil
-	case rt.allowsControl != nil && !rt.allowsControl():
-		return errors.New("some sidecars run an older version, which would ignore the command after a failover; " +
-			"finish the upgrade first ('offset-sidecar members' lists the versions)")
 	case owner.Phase != ownership.Local:
 		return fmt.Errorf("the upstream cluster owns the group, or it is migrating; "+
 			"stop its consumers instead, or run 'offset-sidecar adopt %s' first", phrase.ShellQuote(id))
