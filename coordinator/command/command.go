@@ -70,24 +70,17 @@ func newRequest(name, value string, groups []string, validateOnly bool) *kmsg.In
 
 // Ownership is a group's state in the response to a HomesRequest, whose ErrorMessage carries it as text.
 type Ownership struct {
-	Home          string // the name of an ownership.Phase
-	WaitsFor      string // what its migration waits for, if anything
-	Transactional bool   // only from older versions: if it were adopted, its next transaction would migrate it back
+	Home     string // the name of an ownership.Phase
+	WaitsFor string // what its migration waits for, if anything
 }
 
-// Wire format: older sidecars write these strings, and older CLIs parse them. Do not reword them.
-const (
-	wireWaitsFor      = ", waits for "
-	wireTransactional = ", as it commits in transactions"
-)
+// wireWaitsFor is part of the wire format, which other versions parse. Do not reword it.
+const wireWaitsFor = ", waits for "
 
 // String returns the wire format.
 func (o Ownership) String() string {
-	switch {
-	case o.WaitsFor != "":
+	if o.WaitsFor != "" {
 		return o.Home + wireWaitsFor + o.WaitsFor
-	case o.Transactional:
-		return o.Home + wireTransactional
 	}
 	return o.Home
 }
@@ -96,7 +89,6 @@ func (o Ownership) String() string {
 func ParseOwnership(message *string) (o Ownership) {
 	if message != nil {
 		o.Home, o.WaitsFor, _ = strings.Cut(*message, wireWaitsFor)
-		o.Home, o.Transactional = strings.CutSuffix(o.Home, wireTransactional)
 	}
 	return o
 }

@@ -5,7 +5,6 @@ import "testing"
 func TestOwnershipKeepsItsWireFormat(t *testing.T) {
 	for text, want := range map[string]Ownership{
 		"here": {Home: "here"},
-		"upstream, as it commits in transactions":    {Home: "upstream", Transactional: true},
 		"adopting, waits for a/10.0.0.1, b/10.0.0.2": {Home: "adopting", WaitsFor: "a/10.0.0.1, b/10.0.0.2"},
 	} {
 		if got := ParseOwnership(&text); got != want {

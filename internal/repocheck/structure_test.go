@@ -114,6 +114,12 @@ var prohibitions = []struct{ rule, packages, except, imports, allowed string }{
 		imports:  "./cmd/offset-sidecar/ctl/groups ./cmd/offset-sidecar/ctl/local ./cmd/offset-sidecar/manifest",
 	},
 	{
+		rule:     "only the client of the sidecar's commands knows how they travel",
+		packages: "./cmd/offset-sidecar/...",
+		except:   "./cmd/offset-sidecar/ctl/sidecars",
+		imports:  "./coordinator/command",
+	},
+	{
 		rule:     "'manifest' and the demo use no operator's client",
 		packages: "./cmd/offset-sidecar/manifest ./cmd/offset-sidecar/demo",
 		imports:  "net/http ./cmd/offset-sidecar/ctl/...",

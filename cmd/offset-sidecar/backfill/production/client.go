@@ -3,21 +3,19 @@ package production
 import (
 	"context"
 	"encoding/json"
-	"fmt"
+	"errors"
 	"slices"
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 )
 
@@ -38,6 +36,8 @@ type Client struct {
 	Address []string
 	// MayBeSidecar is unset if the server is known to be a broker.
 	MayBeSidecar bool
+
+	sidecars *sidecars.Client
 }
 
 // Connect connects to --bootstrap if that is set, and otherwise to --upstream.
@@ -52,7 +52,14 @@ func Connect(ctx context.Context, c *subcommand.Invocation, config *settings.Con
 	if err != nil {
 		return nil, err
 	}
-	return &Client{Kafka: k, Group: id, Address: addressArgs(addr, c.String("command-config")), MayBeSidecar: !k.ProbeForBroker(ctx)}, nil
+	return Through(ctx, sidecars.New(k), id, addressArgs(addr, c.String("command-config"))), nil
+}
+
+// Through returns a client that shares a connection to a sidecar or a broker.
+func Through(ctx context.Context, client *sidecars.Client, id string, address []string) *Client {
+	return &Client{
+		Kafka: client.Kafka, Group: id, Address: address, MayBeSidecar: client.MayServeCommands(ctx), sidecars: client,
+	}
 }
 
 // AtUpstream returns a client that shares a connection to --upstream.
@@ -124,33 +131,15 @@ func isPlaceholder(m remote.Member) bool { return len(remote.ClaimingClusters([]
 
 // readControl adds what the sidecars know of the group's pauses, if they coordinate it.
 func (c *Client) readControl(ctx context.Context, s *State) error {
-	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
-	defer cancel()
-	what := "reading the pauses of group " + phrase.Group(c.Group)
-	response, err := c.Raw.AskSeed(ctx, command.ControlRequest(c.Group, nil, true))
-	if err != nil {
-		return c.WrapErr(what, err)
+	described, err := c.sidecars.State(ctx, c.Group)
+	if unavailable, ok := errors.AsType[sidecars.Unavailable](err); ok {
+		return c.WrapErr("reading the pauses of group "+phrase.Group(c.Group), unavailable.Cause)
 	}
 
-	for _, result := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
-		code := kerr.ErrorForCode(result.ErrorCode)
-		if kerr.IsRetriable(code) {
-			return c.WrapErr(what, code)
-		}
-		if code != nil || result.ErrorMessage == nil {
-			continue
-		}
-
-		// The response has no field for a result, so a sidecar puts the state into the error message.
-		described := group.Description{Control: &group.Control{}}
-		if err := json.Unmarshal([]byte(*result.ErrorMessage), &described); err != nil {
-			return fmt.Errorf("%s: %w", what, err)
-		}
+	if err == nil {
 		s.IsCoordinated = true
-		if described.Control != nil {
-			s.Pauses = described.Control.Pauses
-			s.Holding = described.Control.Holding
-		}
+		s.Pauses = described.Control.Pauses
+		s.Holding = described.Control.Holding
 	}
 	return nil
 }

@@ -12,14 +12,12 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 )
 
@@ -66,13 +64,7 @@ func checkText(text string) error {
 
 // Author returns who runs a subcommand, and why.
 func Author(c *subcommand.Invocation) group.Author {
-	author := group.Author{User: cmp.Or(c.String("user"), loginName()), Reason: c.String("reason")}
-
-	// The others have an action of their own name.
-	if slices.Contains([]string{"undo", "import", "clone"}, c.Command.Name) {
-		author.Command = c.Command.Name
-	}
-	return author
+	return group.Author{User: cmp.Or(c.String("user"), loginName()), Reason: c.String("reason")}
 }
 
 func loginName() string {
@@ -93,28 +85,24 @@ func loginName() string {
 type Change struct {
 	Group   string
 	Targets []group.Target
+	// Command names the subcommand, unless the action has the same name.
+	Command string
 }
 
 // Record reports changes that have been made, and gives up at the first failure.
-func Record(ctx context.Context, c *subcommand.Invocation, kafka *remote.Kafka, action group.Action, changes ...Change) {
-	if len(changes) > 0 && kafka.ProbeForBroker(ctx) {
-		warn(c, errUnsupported)
-		return
-	}
-
+func Record(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, action group.Action, changes ...Change,
+) {
 	author := Author(c)
 	for _, change := range changes {
+		author.Command = change.Command
 		cmd := &group.Command{ID: rand.Text(), Action: action, Targets: summarize(change.Targets), Author: author}
-		if err := send(ctx, kafka, change.Group, cmd); err != nil {
-			warn(c, err)
+		if err := send(ctx, client, change.Group, cmd); err != nil {
+			if author.Reason != "" {
+				phrase.Fprintf(c.Stderr, "warning: --reason is not recorded: %v\n", err)
+			}
 			return
 		}
-	}
-}
-
-func warn(c *subcommand.Invocation, err error) {
-	if c.String("reason") != "" {
-		phrase.Fprintf(c.Stderr, "warning: --reason is not recorded: %v\n", err)
 	}
 }
 
@@ -134,22 +122,22 @@ func summarize(targets []group.Target) []group.Target {
 	return targets
 }
 
-func send(ctx context.Context, kafka *remote.Kafka, id string, cmd *group.Command) error {
+func send(ctx context.Context, client *sidecars.Client, id string, cmd *group.Command) error {
+	if !client.MayServeCommands(ctx) {
+		return errUnsupported
+	}
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 
-	response, err := kafka.Raw.AskSeed(ctx, command.ControlRequest(id, cmd, false))
-	if err != nil {
-		return err
+	_, err := client.Send(ctx, id, cmd, sidecars.CarryOut)
+	if unavailable, ok := errors.AsType[sidecars.Unavailable](err); ok {
+		return unavailable.Cause
 	}
-	for _, result := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
-		code := kerr.ErrorForCode(result.ErrorCode)
-		switch {
-		case code == nil && result.ErrorMessage != nil:
-			return nil
-		case kerr.IsRetriable(code), code == kerr.GroupAuthorizationFailed, code == kerr.TopicAuthorizationFailed:
-			return code
-		}
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, kerr.GroupAuthorizationFailed), errors.Is(err, kerr.TopicAuthorizationFailed):
+		return errors.Unwrap(err)
 	}
 	return errUnsupported
 }

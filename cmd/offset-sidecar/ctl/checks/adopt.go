@@ -11,9 +11,9 @@ import (
 	"text/tabwriter"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -53,9 +53,10 @@ type AdoptionStatus struct {
 	DescribeDenied   bool   `json:"-"` // the group's Describe ACL is missing, so its offsets cannot be read
 
 	upstreamAddrs string
-	notServed     bool  // a sidecar is running, and does not know the group
-	refusal       error // why that sidecar would not adopt it
-	relayDenied   bool  // the Read ACL is missing on the group, or on a topic that its members subscribe to
+	ownership     sidecars.Ownership // the value of Owner
+	notServed     bool               // a sidecar is running, and does not know the group
+	refusal       error              // why that sidecar would not adopt it
+	relayDenied   bool               // the Read ACL is missing on the group, or on a topic that its members subscribe to
 }
 
 // PositionStatus compares a partition's committed offset upstream and in the sidecars. Null means no offset.
@@ -89,7 +90,7 @@ func AdoptCheck(c *subcommand.Invocation) error {
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()
-	sidecarClient, err := remote.Bootstrap(ctx, c)
+	sidecarClient, err := sidecars.Bootstrap(ctx, c)
 	if err == nil {
 		defer sidecarClient.Close()
 	} else if c.String("bootstrap") != "" || c.IsSet("command-config") || errors.As(err, new(remote.LoginError)) {
@@ -108,7 +109,7 @@ func AdoptCheck(c *subcommand.Invocation) error {
 
 // Adoption determines whether a group can be migrated to the sidecars. sidecarClient may be nil.
 func Adoption(
-	ctx context.Context, config *settings.Config, sidecarClient *remote.Kafka, group string,
+	ctx context.Context, config *settings.Config, sidecarClient *sidecars.Client, group string,
 ) (*AdoptionStatus, error) {
 	seeds := strings.Join(config.Upstream.Seeds, ",")
 	upstreamClient, err := remote.Connect(ctx, config.Net, "--upstream", seeds, config.Upstream.Security)
@@ -128,7 +129,9 @@ func Adoption(
 }
 
 // collect fills in s from the upstream cluster and, unless sidecarClient is nil, from the sidecar.
-func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarClient *remote.Kafka) (err error) {
+func (s *AdoptionStatus) collect(
+	ctx context.Context, upstreamClient *remote.Kafka, sidecarClient *sidecars.Client,
+) (err error) {
 	info, err := fetchBrokerInfo(ctx, upstreamClient)
 	if err != nil {
 		return err
@@ -136,7 +139,7 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 	s.Upstream = info.version()
 	consumerProtocol := false
 	if sidecarClient != nil {
-		if info, err = fetchBrokerInfo(ctx, sidecarClient); err != nil {
+		if info, err = fetchBrokerInfo(ctx, sidecarClient.Kafka); err != nil {
 			return err
 		}
 		s.Sidecar, consumerProtocol = info.version(), info.consumerProtocol
@@ -169,23 +172,24 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 		s.Protocol = ""
 	}
 	if sidecarClient != nil {
-		listed, err := sidecarClient.ListGroups(ctx)
+		listed, err := sidecarClient.Kafka.ListGroups(ctx)
 		if err != nil {
-			return sidecarClient.WrapErr("listing groups", err)
+			return sidecarClient.Kafka.WrapErr("listing groups", err)
 		}
 		names = append(names, listed.Groups()...)
 		_, known := listed[s.Group]
 		if known { // do not trigger an import of an unknown group
-			if sidecar, err = sidecarClient.CommittedOffsets(ctx, s.Group); err != nil {
+			if sidecar, err = sidecarClient.Kafka.CommittedOffsets(ctx, s.Group); err != nil {
 				return err
 			}
 		}
-		owners, err := sidecarClient.RequestOwners(ctx, remote.OwnerSidecars, []string{s.Group}, true)
+		owners, err := sidecarClient.Owners(ctx, s.Group)
 		// InvalidRequest only means that the group cannot migrate.
 		if err != nil && !errors.Is(err, kerr.InvalidRequest) {
 			return err
 		}
-		s.Owner = owners[s.Group]
+		s.ownership = owners[s.Group]
+		s.Owner = s.ownership.String()
 		s.notServed, s.refusal = !known, err
 	}
 	s.Suggestion = phrase.DidYouMean(s.Group, names)
@@ -283,8 +287,8 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 		return true, fmt.Sprintf("yes: sidecar cluster %s has already claimed the group", claimants[0])
 	case s.Group == "" && upstream > 0 && differing > 0:
 		return false, "no: offsets of the empty group id are not imported automatically; " + s.importHint()
-	case command.ParseOwnership(&s.Owner).Home == ownership.Adopting.String():
-		return true, "yes: the migration is already in progress: " + remote.DescribeOwner(s.Owner)
+	case s.ownership.Home == ownership.Adopting.String():
+		return true, "yes: the migration is already in progress: " + sidecars.DescribeOwner(s.ownership)
 	case IsUpstreamOnly(s.Protocol):
 		return false, "no: " + UpstreamOnlyReason(s.Protocol)
 	case len(s.Members) > 0 && s.relayDenied && mode >= ownership.MirrorOffsets:

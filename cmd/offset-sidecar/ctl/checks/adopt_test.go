@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 )
 
@@ -38,7 +39,8 @@ func TestAdoptionVerdict(t *testing.T) {
 			"'offset-sidecar adopt --execute g'"},
 		{AdoptionStatus{Owner: "here", Members: []remote.Member{{ClientID: "a"}}}, ownership.Passthrough, true, "the sidecars adopt it once all have"},
 		{AdoptionStatus{Members: []remote.Member{{ClientID: "a"}}}, ownership.ImportOffsets, false, "not yet: the group has 1 member"},
-		{AdoptionStatus{Owner: "adopting, waits for a", Members: []remote.Member{{ClientID: "a"}}}, ownership.MirrorOffsets, true,
+		{AdoptionStatus{Owner: "adopting, waits for a", ownership: sidecars.Ownership{Home: "adopting", WaitsFor: "a"},
+			Members: []remote.Member{{ClientID: "a"}}}, ownership.MirrorOffsets, true,
 			"in progress: migrating to the sidecars, waiting for a"},
 		{AdoptionStatus{ProtocolDisabled: true, Members: []remote.Member{{ClientID: "a"}}}, ownership.Passthrough, true, "each with group.protocol=classic"},
 		{AdoptionStatus{Members: []remote.Member{{ClientID: "offset-sidecar/orders@127.0.0.1:19091"}}}, ownership.MirrorOffsets,

@@ -7,6 +7,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/urfave/cli/v2"
@@ -32,8 +33,8 @@ func groupsAdvance(c *subcommand.Invocation) error {
 	}
 
 	var state *production.State
-	positions := func(ctx context.Context, kafka *kafkaClient, _ *skipped) (wanted []position, err error) {
-		if state, err = kafka.productionClient(ctx, c).Read(ctx); err != nil {
+	positions := func(ctx context.Context, client *sidecars.Client, _ *skipped) (wanted []position, err error) {
+		if state, err = productionClient(ctx, c, client).Read(ctx); err != nil {
 			return nil, err
 		}
 		if err := checkAdvance(state, spans); err != nil {
@@ -44,7 +45,7 @@ func groupsAdvance(c *subcommand.Invocation) error {
 		}
 		return wanted, nil
 	}
-	if err := resetGroup(c, c.Args[0], fromTarget, positions); err != nil || !c.Bool("execute") {
+	if err := resetGroup(c, c.Args[0], fromBackfill, positions); err != nil || !c.Bool("execute") {
 		return err
 	}
 	fmt.Fprint(c.Stdout, state.DescribeNextStep(spans, targetsToResume(state, spans)))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -30,17 +31,17 @@ func describeRanges(ranges rangefile.Ranges) string {
 }
 
 // printSaveHint mentions --save if a plan without it skips records.
-func printSaveHint(c *subcommand.Invocation, changes []change) {
-	isCovered := c.IsSet("save") || c.Command.Name == "advance"
+func printSaveHint(c *subcommand.Invocation, from origin, changes []change) {
+	isCovered := c.IsSet("save") || from == fromBackfill
 	if isCovered || !slices.ContainsFunc(changes, func(c change) bool { return c.movesForward() }) {
 		return
 	}
-	if skipsNamedRecord(c, len(changes)) && changes[0].Offset == changes[0].oldOffset+1 {
+	if from == fromSeek && skipsNamedRecord(c, len(changes)) && changes[0].Offset == changes[0].oldOffset+1 {
 		return
 	}
 
 	how := "'groups seek --save FILE' keeps skipped offsets"
-	if c.Command.Name == "seek" && !c.Bool("execute") {
+	if from == fromSeek && !c.Bool("execute") {
 		how = "Add --save FILE to keep their offsets"
 	}
 	phrase.Fprintf(c.Stdout, "This skips records. %s for a backfill: %s.\n", how, seeBackfillHelp)
@@ -51,7 +52,7 @@ func printSaveHint(c *subcommand.Invocation, changes []change) {
 func skipsNamedRecord(c *subcommand.Invocation, partitions int) bool {
 	target, err := parseTarget(c.String("to"), time.Now())
 	namesOffset := err == nil && (target.kind == toOffset || target.kind == byDistance)
-	return c.Command.Name == "seek" && partitions == 1 && namesOffset
+	return partitions == 1 && namesOffset
 }
 
 // warnOfBadRecord warns that a saved file ends with the record that the seek has got past. It reports whether the file
@@ -75,21 +76,23 @@ func (s *savedSkips) warnOfBadRecord() (hasMore bool) {
 }
 
 // printBackfillCommand prints the command that processes the range file at path.
-func (k *kafkaClient) printBackfillCommand(ctx context.Context, c *subcommand.Invocation, out io.Writer, path string) {
+func printBackfillCommand(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, out io.Writer, path string,
+) {
 	phrase.Fprintf(out, "To plan their backfill, with the COMMAND that starts the application (%s):\n"+
 		"  offset-sidecar backfill %s %s --workers 4 -- COMMAND\n",
-		seeBackfillHelp, phrase.ShellQuote(path), k.upstreamFlags(ctx, c))
+		seeBackfillHelp, phrase.ShellQuote(path), upstreamFlags(ctx, c, client))
 }
 
 // upstreamFlags returns the flags with which a worker reaches the brokers, or a placeholder if they are unknown.
-func (k *kafkaClient) upstreamFlags(ctx context.Context, c *subcommand.Invocation) string {
+func upstreamFlags(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client) string {
 	const unknown = "--upstream BROKER:PORT"
-	connected, err := k.identify(ctx, commandGroup(c))
+	connected, err := client.Identify(ctx, sidecars.GroupOf(c))
 	if err != nil {
 		return unknown
 	}
 
-	if connected.kind == plainBroker && c.IsSet("bootstrap") {
+	if connected.Kind == sidecars.Broker && c.IsSet("bootstrap") {
 		flags := "--upstream " + phrase.ShellQuote(c.String("bootstrap"))
 		if c.IsSet("command-config") {
 			flags += " --upstream-config " + phrase.ShellQuote(c.String("command-config"))
@@ -97,9 +100,9 @@ func (k *kafkaClient) upstreamFlags(ctx context.Context, c *subcommand.Invocatio
 		return flags
 	}
 
-	sidecar := sidecarAt(k.Net, k.AdminAddr)
-	if sidecar == nil || (!k.adminMatches && sidecar.NodeID != connected.NodeID) {
+	seeds := client.UpstreamSeeds(connected)
+	if len(seeds) == 0 {
 		return unknown
 	}
-	return "--upstream " + phrase.ShellQuote(strings.Join(sidecar.Upstream.Seeds, ","))
+	return "--upstream " + phrase.ShellQuote(strings.Join(seeds, ","))
 }

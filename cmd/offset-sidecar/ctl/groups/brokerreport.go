@@ -2,12 +2,13 @@ package groups
 
 import (
 	"context"
+	"errors"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -15,39 +16,77 @@ import (
 
 // brokerReport builds the result of a subcommand from ordinary Kafka requests. It returns errors.ErrUnsupported if only
 // the sidecars' own report will do.
-type brokerReport func(*kafkaClient, context.Context, *subcommand.Invocation) (any, error)
+type brokerReport func(context.Context, *subcommand.Invocation, *sidecars.Client, *sidecars.Server) (any, error)
+
+// reportFetcher returns the function that fetches a view from --bootstrap if that is set, and otherwise from --admin.
+// If --bootstrap does not serve the view, it calls fallback.
+func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerReport) func() (remote.Response, error) {
+	return func() (remote.Response, error) {
+		id := sidecars.GroupOf(c)
+		if !c.IsSet("bootstrap") {
+			return sidecars.AdminView(c, view, id)
+		}
+
+		ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
+		if err != nil {
+			return remote.Response{}, err
+		}
+		defer done()
+		server, err := client.Identify(ctx, id)
+		if err != nil {
+			return remote.Response{}, err
+		}
+		resp, err := client.View(ctx, view, id)
+		if !errors.As(err, new(sidecars.NoViewError)) {
+			return resp, err
+		}
+
+		value, fallbackErr := fallback(ctx, c, client, server)
+		if errors.Is(fallbackErr, errors.ErrUnsupported) {
+			return resp, err
+		}
+		if fallbackErr != nil {
+			return resp, fallbackErr
+		}
+		return remote.ResponseOf(client.Kafka.Label, value)
+	}
+}
 
 // describeGroup returns a group's members, offsets and owner, but not its lag. Even with an error, the report names the
 // group.
-func (k *kafkaClient) describeGroup(ctx context.Context, coordinator api.Upstream, id string) (*report.Report, error) {
+func describeGroup(
+	ctx context.Context, client *sidecars.Client, server *sidecars.Server, coordinator api.Upstream, id string,
+) (*report.Report, error) {
 	r, err := report.FromBroker(ctx, coordinator, id)
 	if err != nil {
-		return r, k.DescribeError(id, err)
+		return r, client.Kafka.DescribeError(id, err)
 	}
 	r.AddUncommittedPartitions()
 
-	if k.server.kind != plainBroker {
-		owners, _ := k.queryOwners(ctx, id)
-		r.Home = remote.OwnerSidecars
+	if server.Kind != sidecars.Broker {
+		owners, _ := client.Owners(ctx, id)
+		r.Home = sidecars.OwnerSidecars
 
 		// The query is refused for a group that cannot migrate.
-		if owners[id] != "" {
-			r.Home = command.ParseOwnership(new(owners[id])).Home
+		if state, isKnown := owners[id]; isKnown {
+			r.Home = state.Home
 		}
 	}
 	return r, nil
 }
 
 // describeFromBroker is the brokerReport of 'groups describe'.
-func (k *kafkaClient) describeFromBroker(ctx context.Context, c *subcommand.Invocation) (any, error) {
-	r, err := k.describeGroup(ctx, k.Raw, c.Args[0])
+func describeFromBroker(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, server *sidecars.Server,
+) (any, error) {
+	r, err := describeGroup(ctx, client, server, client.Kafka.Raw, c.Args[0])
 	if err != nil {
 		return nil, err
 	}
 	if !r.Known {
-		return nil, k.unknownGroupError(ctx, r.Group)
+		return nil, unknownGroupError(ctx, client.Kafka, r.Group)
 	}
-	return r, observe.AddLag(ctx, k.Kafka, c.Stderr, r)
+	return r, observe.AddLag(ctx, client.Kafka, c.Stderr, r)
 }
 
 // unknownCount stands for a number of members or offsets that the list cannot show.

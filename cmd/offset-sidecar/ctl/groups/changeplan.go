@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -19,7 +20,7 @@ type changePlan struct {
 	changes []change
 	// alreadyCorrect counts the positions that do not differ.
 	alreadyCorrect int
-	// recommits has those of them that are in existing groups without members. See [kafkaClient.recommit].
+	// recommits has those of them that are in existing groups without members. See [recommit].
 	recommits []position
 	// newGroups has the groups that would be created, in order.
 	newGroups []string
@@ -27,13 +28,13 @@ type changePlan struct {
 
 // planChanges returns what it takes to reach the wanted positions. Like Kafka, it refuses to change a group that has
 // members.
-func (k *kafkaClient) planChanges(
-	ctx context.Context, c *subcommand.Invocation, wanted []position, skips *skipped,
+func planChanges(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, wanted []position, skips *skipped,
 ) (*changePlan, error) {
 	progress := c.Progress("groups compared")
 	groups := byGroup(wanted)
 	names := slices.Sorted(maps.Keys(groups))
-	listed, isConclusive, err := k.FindGroups(ctx, names...)
+	listed, isConclusive, err := client.Kafka.FindGroups(ctx, names...)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +46,7 @@ func (k *kafkaClient) planChanges(
 
 	plan := &changePlan{}
 	err = eachGroup(ctx, names, skips, progress, func(name string) error {
-		current, err := k.readCurrentGroup(ctx, name, listed, isConclusive)
+		current, err := readCurrentGroup(ctx, client.Kafka, name, listed, isConclusive)
 		if err != nil {
 			return err
 		}
@@ -61,8 +62,8 @@ func (k *kafkaClient) planChanges(
 
 		hasChanges := plan.addGroup(groups[name], current, skips)
 		if hasChanges && current.hasMembers() {
-			hint := k.liveHint(ctx, c, groups[name][0])
-			skips.add(phrase.Group(name), k.inUseError(ctx, c, name, current.members, hint))
+			hint := liveHint(ctx, c, client, groups[name][0])
+			skips.add(phrase.Group(name), inUseError(ctx, c, client, name, current.members, hint))
 		}
 		return nil
 	})
@@ -122,8 +123,8 @@ func (g *currentGroup) isNew() bool { return !g.exists && len(g.committed) == 0 
 
 // readCurrentGroup reads a group's members and offsets. Unless the listing is conclusive, a broker has not responded,
 // and an unlisted group may exist all the same.
-func (k *kafkaClient) readCurrentGroup(
-	ctx context.Context, name string, listed kadm.ListedGroups, isConclusive bool,
+func readCurrentGroup(
+	ctx context.Context, k *remote.Kafka, name string, listed kadm.ListedGroups, isConclusive bool,
 ) (current *currentGroup, err error) {
 	entry, isListed := listed[name]
 	entry.Group = name

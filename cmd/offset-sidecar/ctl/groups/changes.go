@@ -10,6 +10,8 @@ import (
 	"text/tabwriter"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -19,134 +21,153 @@ import (
 type origin int
 
 const (
-	fromTarget origin = iota // --to of 'groups seek' or 'groups undo'
-	fromGroup                // another group of the same cluster
-	fromImport               // a file or another cluster, which may have different topics with the same names
+	fromSeek     origin = iota // a target that the user has named
+	fromHistory                // the group's own past
+	fromBackfill               // the ends of the ranges that a backfill has finished
+	fromGroup                  // another group of the same cluster
+	fromImport                 // a file or another cluster, which may have different topics with the same names
 )
+
+// isCopy reports whether the positions are the present offsets of a group.
+func (o origin) isCopy() bool { return o == fromGroup || o == fromImport }
+
+// eventCommand returns the subcommand that a group's event names beside its action, or "".
+func (o origin) eventCommand() string {
+	return map[origin]string{fromHistory: "undo", fromGroup: "clone", fromImport: "import"}[o]
+}
+
+// reset is one run of a subcommand that changes offsets.
+type reset struct {
+	invocation *subcommand.Invocation
+	client     *sidecars.Client
+	from       origin
+	// skips has the failures so far, which end up in the subcommand's error.
+	skips *skipped
+}
 
 // resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
 // because members can still commit until then.
 func resetGroup(
 	c *subcommand.Invocation, group string, from origin,
-	find func(context.Context, *kafkaClient, *skipped) ([]position, error),
+	find func(context.Context, *sidecars.Client, *skipped) ([]position, error),
 ) error {
-	ctx, kafka, done, err := connectGroups(c)
+	use := sidecars.AdminIfNamed
+	if from == fromHistory {
+		use = sidecars.AdminIfConfigured
+	}
+	ctx, client, done, err := connect(c, use)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	if err := waitUntilEmpty(ctx, c, kafka, group); err != nil {
+	if err := waitUntilEmpty(ctx, c, client.Kafka, group); err != nil {
 		return err
 	}
 
-	var skips skipped
-	wanted, err := find(ctx, kafka, &skips)
+	r := &reset{invocation: c, client: client, from: from, skips: new(skipped)}
+	wanted, err := find(ctx, client, r.skips)
 	if err != nil {
 		return err
 	}
-	return applyPositions(ctx, c, kafka, wanted, from, &skips)
+	return r.apply(ctx, wanted)
 }
 
-// applyPositions commits the wanted positions and verifies them or, without --execute, prints what would change.
-// Failures are added to skips and reported in the error.
-func applyPositions(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, from origin, skips *skipped,
-) error {
-	wanted, err := kafka.dropInvalid(ctx, wanted, from, skips)
+// apply commits the wanted positions and verifies them or, without --execute, prints what would change.
+func (r *reset) apply(ctx context.Context, wanted []position) error {
+	wanted, err := dropInvalid(ctx, r.client.Kafka, wanted, r.from, r.skips)
 	if err != nil {
 		return err
 	}
-	if err := kafka.clampToLogStart(ctx, wanted, from, c.Stderr); err != nil {
+	if err := clampToLogStart(ctx, r.client.Kafka, wanted, r.from, r.invocation.Stderr); err != nil {
 		return err
 	}
 
-	if c.Bool("live") {
-		return applyLive(ctx, c, kafka, wanted, skips)
+	if r.invocation.Bool("live") {
+		return r.applyLive(ctx, wanted)
 	}
-	succeeded, err := commitPositions(ctx, c, kafka, wanted, skips)
-	return cmp.Or(err, skips.err(succeeded))
+	succeeded, err := r.applyStopped(ctx, wanted)
+	return cmp.Or(err, r.skips.err(succeeded))
 }
 
-// commitPositions is applyPositions for valid positions of groups without members. It reports whether any succeeded.
-func commitPositions(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
-) (succeeded bool, err error) {
-	plan, err := kafka.planChanges(ctx, c, wanted, skips)
+// applyStopped is apply for valid positions of groups without members. It reports whether any succeeded.
+func (r *reset) applyStopped(ctx context.Context, wanted []position) (succeeded bool, err error) {
+	c := r.invocation
+	plan, err := planChanges(ctx, c, r.client, wanted, r.skips)
 	if err != nil {
 		return false, err
 	}
-	printNewGroups(ctx, c, kafka, plan.newGroups)
+	printNewGroups(ctx, c, r.client.Kafka, plan.newGroups)
 
 	// A seek that is refused skips nothing.
-	isRefused := len(plan.unblocked()) == 0 && len(*skips) > 0
+	isRefused := len(plan.unblocked()) == 0 && len(*r.skips) > 0
 	if !isRefused {
-		saved, err := kafka.saveSkips(ctx, c, plan.unblocked())
+		saved, err := saveSkips(ctx, c, r.client.Kafka, plan.unblocked())
 		if err != nil {
 			return false, err
 		}
-		defer saved.printNextStep(ctx, kafka)
+		defer saved.printNextStep(ctx, r.client)
 	}
 
 	if !c.Bool("execute") {
-		kafka.printPlan(ctx, c, plan)
+		r.printPlan(ctx, plan)
 		return len(plan.unblocked()) > 0 || plan.alreadyCorrect > 0, nil
 	}
 
-	done, err := kafka.executePlan(ctx, c, plan, wanted, skips)
+	done, err := r.executePlan(ctx, plan, wanted)
 
 	// The offsets that were already correct are awaited too: an earlier run may have ended before they were mirrored.
-	kafka.awaitMirrored(ctx, c, slices.Concat(plan.recommits, newPositions(done)), skips)
+	awaitMirrored(ctx, c, r.client, slices.Concat(plan.recommits, newPositions(done)), r.skips)
 	return len(done) > 0 || plan.alreadyCorrect > 0, err
 }
 
 // executePlan commits a plan, and prints the result and how to undo it. It returns the changes that took effect, even
 // with an error.
-func (k *kafkaClient) executePlan(
-	ctx context.Context, c *subcommand.Invocation, plan *changePlan, wanted []position, skips *skipped,
-) (done []change, err error) {
-	if err := k.recommit(ctx, c, plan.recommits, skips); err != nil {
+func (r *reset) executePlan(ctx context.Context, plan *changePlan, wanted []position) (done []change, err error) {
+	c := r.invocation
+	if err := recommit(ctx, c, r.client.Kafka, plan.recommits, r.skips); err != nil {
 		return nil, err
 	}
 	changes := plan.unblocked()
 	if len(changes) == 0 {
-		k.printPlan(ctx, c, plan)
+		r.printPlan(ctx, plan)
 		return nil, nil
 	}
 
 	before := undoPoint()
-	done, err = k.commit(ctx, changes, byGroup(wanted), skips, c.Progress("groups committed"))
-	k.recordResets(ctx, c, done)
+	done, err = commit(ctx, r.client.Kafka, changes, byGroup(wanted), r.skips, c.Progress("groups committed"))
+	r.record(ctx, done)
 
 	writeChanges(c.Stdout, done)
 	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
 		phrase.Quantity(len(done), "offset"), plan.alreadyCorrect)
-	k.printUndo(ctx, c, done, plan.newGroups, before)
+	printUndo(ctx, c, r.client, done, plan.newGroups, before)
 	if err != nil {
 		return done, fmt.Errorf("stopped after %d of %s: %w", len(done), phrase.Quantity(len(changes), "offset"), err)
 	}
 	return done, nil
 }
 
-// recordResets adds an event to each group whose offsets were changed.
-func (k *kafkaClient) recordResets(ctx context.Context, c *subcommand.Invocation, done []change) {
+// record adds an event to each group whose offsets were changed.
+func (r *reset) record(ctx context.Context, done []change) {
 	groups := byGroup(newPositions(done))
-	var resets []audit.Change
+	var events []audit.Change
 	for _, id := range slices.Sorted(maps.Keys(groups)) {
-		reset := audit.Change{Group: id}
+		event := audit.Change{Group: id, Command: r.from.eventCommand()}
 		for _, p := range groups[id] {
-			reset.Targets = append(reset.Targets, group.Target{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset})
+			event.Targets = append(event.Targets, group.Target{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset})
 		}
-		resets = append(resets, reset)
+		events = append(events, event)
 	}
-	audit.Record(ctx, c, k.Kafka, group.ResetAction, resets...)
+	audit.Record(ctx, r.invocation, r.client, group.ResetAction, events...)
 }
 
 // printPlan prints what would change. That includes the blocked changes, for which the user may stop the consumers.
-func (k *kafkaClient) printPlan(ctx context.Context, c *subcommand.Invocation, plan *changePlan) {
+func (r *reset) printPlan(ctx context.Context, plan *changePlan) {
+	c := r.invocation
 	writeChanges(c.Stdout, plan.changes)
-	k.previewSkipped(ctx, c, plan.changes)
-	printSaveHint(c, plan.changes)
+	previewSkipped(ctx, c, r.client.Kafka, plan.changes)
+	printSaveHint(c, r.from, plan.changes)
 
 	unblocked := len(plan.unblocked())
 	summary := phrase.Quantity(unblocked, "offset") + " to change"
@@ -181,7 +202,7 @@ func offsetText(offset int64) string {
 }
 
 // printNewGroups lists the groups that would be created. For a single group it also suggests a similar existing name.
-func printNewGroups(ctx context.Context, c *subcommand.Invocation, k *kafkaClient, newGroups []string) {
+func printNewGroups(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, newGroups []string) {
 	if len(newGroups) == 0 {
 		return
 	}

@@ -61,19 +61,22 @@ func TestGroupsCommandsWorkWithPlainBroker(t *testing.T) {
 	})
 }
 
-// Such a cluster lacks the request that carries reports.
+// Kafka before 2.3 lacks the request that carries reports, and 2.3 has it only with short messages.
 func TestUndoUsesAdminPortInFrontOfOldKafka(t *testing.T) {
 	t.Parallel()
-	memnet.Test(t, func(t *testing.T) {
-		versions := kversion.Stable()
-		versions.SetMaxKeyVersion(kmsg.IncrementalAlterConfigs.Int16(), -1)
-		kafka := cmdtest.FakeKafka(t, kfake.MaxVersions(versions), kfake.SeedTopics(2, "a"))
-		_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "off")
-		cmdtest.Commit(t, s.Addr(), "a", 0, "g")
-		g := &liveGroup{t: t, env: []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}}
-		g.expect("undo g --to 0s --bootstrap "+s.Addr(), exit.OK, "the sidecars' history")
-		g.expect("undo g --to 0s --bootstrap "+kafka.ListenAddrs()[0], exit.Failed, "cannot read Kafka's history")
-	})
+	for _, version := range []int16{-1, 0} {
+		memnet.Test(t, func(t *testing.T) {
+			versions := kversion.Stable()
+			versions.SetMaxKeyVersion(kmsg.IncrementalAlterConfigs.Int16(), version)
+			kafka := cmdtest.FakeKafka(t, kfake.MaxVersions(versions), kfake.SeedTopics(2, "a"))
+			_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "off")
+			cmdtest.Commit(t, s.Addr(), "a", 0, "g")
+			g := &liveGroup{t: t, env: []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}}
+			g.expect("undo g --to 0s --bootstrap "+s.Addr(), exit.OK, "the sidecars' history")
+			g.expect("undo g --to 0s --source kafka --bootstrap "+s.Addr(), exit.Failed, "in front of Kafka before 2.4")
+			g.expect("undo g --to 0s --bootstrap "+kafka.ListenAddrs()[0], exit.Failed, "cannot read Kafka's history")
+		})
+	}
 }
 
 // undo runs the commands that an executed change has printed.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -18,11 +19,11 @@ func groupsClone(c *subcommand.Invocation) error {
 	source := c.Args[0]
 	destination := c.Args[1]
 
-	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
-		if _, err := kafka.findGroup(ctx, source); err != nil {
+	positions := func(ctx context.Context, client *sidecars.Client, skips *skipped) ([]position, error) {
+		if _, err := findGroup(ctx, client.Kafka, source); err != nil {
 			return nil, err
 		}
-		committed, err := kafka.CommittedOffsets(ctx, source)
+		committed, err := client.Kafka.CommittedOffsets(ctx, source)
 		if err != nil {
 			return nil, err
 		}
@@ -31,14 +32,15 @@ func groupsClone(c *subcommand.Invocation) error {
 		if len(wanted) == 0 {
 			return nil, fmt.Errorf("group %s has no committed offsets", phrase.Group(source))
 		}
-		return wanted, kafka.reportLeftovers(ctx, c, destination, committed, skips)
+		return wanted, reportLeftovers(ctx, c, client.Kafka, destination, committed, skips)
 	}
 	return resetGroup(c, destination, fromGroup, positions)
 }
 
 // reportLeftovers adds to skips the partitions in which a clone would keep an offset that its source does not have.
-func (k *kafkaClient) reportLeftovers(
-	ctx context.Context, c *subcommand.Invocation, destination string, cloned kadm.OffsetResponses, skips *skipped,
+func reportLeftovers(
+	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, destination string,
+	cloned kadm.OffsetResponses, skips *skipped,
 ) error {
 	existing, err := k.CommittedOffsets(ctx, destination)
 	for _, p := range positionsOf(destination, existing) {

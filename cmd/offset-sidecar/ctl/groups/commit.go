@@ -23,8 +23,9 @@ const (
 
 // commit applies the changes group by group, and returns those that took effect. wanted has all the positions that the
 // groups should have afterward, changed or not.
-func (k *kafkaClient) commit(
-	ctx context.Context, changes []change, wanted map[string][]position, skips *skipped, progress func(done, of int),
+func commit(
+	ctx context.Context, k *remote.Kafka, changes []change, wanted map[string][]position, skips *skipped,
+	progress func(done, of int),
 ) (done []change, err error) {
 	groups := map[string][]change{}
 	for _, c := range changes {
@@ -32,7 +33,7 @@ func (k *kafkaClient) commit(
 	}
 
 	err = eachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
-		verified, err := k.commitAndVerify(ctx, name, groups[name], wanted[name], skips)
+		verified, err := commitAndVerify(ctx, k, name, groups[name], wanted[name], skips)
 		done = append(done, verified...)
 		return err
 	})
@@ -41,11 +42,11 @@ func (k *kafkaClient) commit(
 
 // commitAndVerify commits the changes of one group, reads its offsets back, and returns the changes that took effect.
 // It adds to skips each wanted position that was refused, or that another client has overwritten.
-func (k *kafkaClient) commitAndVerify(
-	ctx context.Context, id string, changes []change, wanted []position, skips *skipped,
+func commitAndVerify(
+	ctx context.Context, k *remote.Kafka, id string, changes []change, wanted []position, skips *skipped,
 ) (done []change, err error) {
 	refused := map[group.Partition]bool{}
-	commitErr := k.commitGroup(ctx, id, newPositions(changes), func(p position, why error) {
+	commitErr := commitGroup(ctx, k, id, newPositions(changes), func(p position, why error) {
 		refused[p.topicPartition()] = true
 		skips.addPartition(p, "%v", why)
 	})
@@ -77,14 +78,16 @@ func (k *kafkaClient) commitAndVerify(
 // recommit commits positions that are already correct, as kafka-consumer-groups does. That discards any commit that a
 // live seek has deferred, which would overwrite them later. It adds failures to skips, and returns an error if ctx is
 // done.
-func (k *kafkaClient) recommit(ctx context.Context, c *subcommand.Invocation, correct []position, skips *skipped) error {
+func recommit(
+	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, correct []position, skips *skipped,
+) error {
 	const problem = "cannot commit the unchanged offsets again"
 	refuse := func(p position, why error) { skips.addPartition(p, "%s: %v", problem, why) }
 
 	groups := byGroup(correct)
 	progress := c.Progress("unchanged groups committed")
 	return eachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
-		if err := k.commitGroup(ctx, name, groups[name], refuse); err != nil {
+		if err := commitGroup(ctx, k, name, groups[name], refuse); err != nil {
 			return fmt.Errorf("%s: %w", problem, err)
 		}
 		return nil
@@ -92,10 +95,10 @@ func (k *kafkaClient) recommit(ctx context.Context, c *subcommand.Invocation, co
 }
 
 // commitGroup commits the positions of one group in batches, until a batch fails as a whole.
-func (k *kafkaClient) commitGroup(ctx context.Context, id string, all []position, refuse func(position, error)) error {
+func commitGroup(ctx context.Context, k *remote.Kafka, id string, all []position, refuse func(position, error)) error {
 	for len(all) > 0 {
 		batch := firstBatch(all)
-		if err := k.commitBatch(ctx, id, batch, refuse); err != nil {
+		if err := commitBatch(ctx, k, id, batch, refuse); err != nil {
 			return err
 		}
 		all = all[len(batch):]
@@ -117,8 +120,8 @@ func firstBatch(all []position) []position {
 
 // commitBatch sends one OffsetCommit request. It returns an error if the request fails as a whole, and otherwise calls
 // refuse for each partition that is rejected.
-func (k *kafkaClient) commitBatch(
-	ctx context.Context, id string, batch []position, refuse func(position, error),
+func commitBatch(
+	ctx context.Context, k *remote.Kafka, id string, batch []position, refuse func(position, error),
 ) error {
 	offsets := kadm.Offsets{}
 	for _, p := range batch {

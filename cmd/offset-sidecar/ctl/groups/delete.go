@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -17,16 +19,16 @@ func groupsDelete(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	ctx, kafka, done, err := connectGroups(c)
+	ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	if err := waitUntilEmpty(ctx, c, kafka, name); err != nil {
+	if err := waitUntilEmpty(ctx, c, client.Kafka, name); err != nil {
 		return err
 	}
-	changes, err := kafka.planDeletion(ctx, c, name)
+	changes, err := planDeletion(ctx, c, client, name)
 	if err != nil {
 		return err
 	}
@@ -39,29 +41,29 @@ func groupsDelete(c *subcommand.Invocation) error {
 	}
 
 	before := undoPoint()
-	if err := kafka.deleteAndVerify(ctx, name); err != nil {
+	if err := deleteAndVerify(ctx, client.Kafka, name); err != nil {
 		return err
 	}
-	audit.Record(ctx, c, kafka.Kafka, group.DeleteAction, audit.Change{Group: name})
+	audit.Record(ctx, c, client, group.DeleteAction, audit.Change{Group: name})
 	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
 
 	var skips skipped
-	if err := kafka.awaitDeletionMirrored(ctx, c, name); err != nil {
+	if err := awaitDeletionMirrored(ctx, client, name); err != nil {
 		skips.addUnmirrored(name, err)
 	}
-	kafka.printUndoOfDeletion(ctx, c, changes, before)
+	printUndoOfDeletion(ctx, c, client, changes, before)
 	return skips.partialFailure()
 }
 
 // printUndoOfDeletion prints how to bring back the offsets that were deleted after the given time.
-func (k *kafkaClient) printUndoOfDeletion(
-	ctx context.Context, c *subcommand.Invocation, changes []change, before time.Time,
+func printUndoOfDeletion(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changes []change, before time.Time,
 ) {
 	if len(changes) == 0 {
 		return
 	}
 
-	if k.undoRestores(ctx, c, changes, before) {
+	if undoRestores(ctx, c, client, changes, before) {
 		phrase.Fprintf(c.Stdout, "To undo, run '%s' within a day.\n"+
 			"Once the history is thinned or compacted, only the table above has the exact values.\n",
 			undoCommand(c, &historyQuery{group: changes[0].Group}, before))
@@ -71,20 +73,22 @@ func (k *kafkaClient) printUndoOfDeletion(
 }
 
 // planDeletion returns a change to noOffset for each of a group's offsets. The group must exist and have no members.
-func (k *kafkaClient) planDeletion(ctx context.Context, c *subcommand.Invocation, name string) ([]change, error) {
-	listed, err := k.findGroup(ctx, name)
+func planDeletion(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, name string,
+) ([]change, error) {
+	listed, err := findGroup(ctx, client.Kafka, name)
 	if err != nil {
 		return nil, err
 	}
-	members, err := k.Members(ctx, listed)
+	members, err := client.Kafka.Members(ctx, listed)
 	if err != nil {
 		return nil, err
 	}
 	if len(members) > 0 {
-		return nil, fmt.Errorf("cannot delete %s: %w", phrase.Group(name), k.inUseError(ctx, c, name, members, ""))
+		return nil, fmt.Errorf("cannot delete %s: %w", phrase.Group(name), inUseError(ctx, c, client, name, members, ""))
 	}
 
-	committed, err := k.CommittedOffsets(ctx, name)
+	committed, err := client.Kafka.CommittedOffsets(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +102,7 @@ func (k *kafkaClient) planDeletion(ctx context.Context, c *subcommand.Invocation
 
 // deleteAndVerify deletes a group, and checks that it is gone. A consumer that is not a member, and so does not prevent
 // the deletion, brings the group back with its next commit.
-func (k *kafkaClient) deleteAndVerify(ctx context.Context, name string) error {
+func deleteAndVerify(ctx context.Context, k *remote.Kafka, name string) error {
 	if err := k.DeleteGroup(ctx, name); err != nil {
 		return k.WrapErr("deleting group "+phrase.Group(name), err)
 	}

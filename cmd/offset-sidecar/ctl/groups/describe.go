@@ -23,7 +23,7 @@ func groupsDescribe(c *subcommand.Invocation) error {
 	table := func(w io.Writer) error { return admin.WriteGroup(w, &r) }
 	rows := func(w *csv.Writer) { writeOffsetsCSV(w, &r) }
 
-	err := showGroup(c, (*kafkaClient).describeFromBroker, &r, table, rows)
+	err := showGroup(c, describeFromBroker, &r, table, rows)
 	if errors.As(err, new(remote.NoGroupError)) {
 		return fmt.Errorf("%w\nIf it was deleted, look for its commits with: offset-sidecar groups history%s %s",
 			err, remote.RepeatAddress(c), phrase.GroupArgs(c.Args[0]))

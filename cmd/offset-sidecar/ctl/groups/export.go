@@ -15,6 +15,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -33,14 +35,14 @@ func groupsExport(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	ctx, kafka, done, err := connectGroups(c)
+	ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
 	if err != nil {
 		return err
 	}
 	defer done()
 
 	var skips skipped
-	all, err := kafka.exportPositions(ctx, c, &skips)
+	all, err := exportPositions(ctx, c, client, &skips)
 	if err != nil {
 		return err
 	}
@@ -57,7 +59,7 @@ func groupsExport(c *subcommand.Invocation) error {
 		return skips.totalFailure()
 	}
 
-	if err := kafka.checkReplacement(ctx, c, all); err != nil {
+	if err := checkReplacement(ctx, c, client.Kafka, all); err != nil {
 		return err
 	}
 
@@ -76,7 +78,7 @@ func groupsExport(c *subcommand.Invocation) error {
 
 // checkReplacement returns an error if the export would replace a backup with nothing, or drop one of its groups that
 // still has offsets. Sidecars that have started without data list only the groups that have used them since.
-func (k *kafkaClient) checkReplacement(ctx context.Context, c *subcommand.Invocation, all []position) error {
+func checkReplacement(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, all []position) error {
 	path, old := regularFileAt(c.String("output"))
 	if old == nil {
 		return nil
@@ -102,7 +104,7 @@ func (k *kafkaClient) checkReplacement(ctx context.Context, c *subcommand.Invoca
 		return refusal(k.Label + " has no offsets to export")
 	}
 	for _, id := range slices.Sorted(maps.Keys(isMissing)) {
-		if k.mayHaveOffsets(ctx, id) {
+		if mayHaveOffsets(ctx, k, id) {
 			return refusal("the export lacks its group " + phrase.Group(id) + ", which may still have offsets")
 		}
 	}
@@ -111,12 +113,12 @@ func (k *kafkaClient) checkReplacement(ctx context.Context, c *subcommand.Invoca
 
 // mayHaveOffsets reports whether a group has offsets in topics that exist, or cannot be read. For a group that it does
 // not list, a sidecar returns those of the upstream cluster.
-func (k *kafkaClient) mayHaveOffsets(ctx context.Context, id string) bool {
+func mayHaveOffsets(ctx context.Context, k *remote.Kafka, id string) bool {
 	committed, err := k.CommittedOffsets(ctx, id)
 	if err != nil || len(committed) == 0 {
 		return err != nil
 	}
-	existing, err := k.dropMissingPartitions(ctx, positionsOf(id, committed), new(skipped))
+	existing, err := dropMissingPartitions(ctx, k, positionsOf(id, committed), new(skipped))
 	return err != nil || len(existing) > 0
 }
 
@@ -160,35 +162,35 @@ func writePositions(w io.Writer, format string, all []position) error {
 
 // exportPositions returns the positions that 'groups export' writes. During an upstream outage, those are the ones that
 // the sidecars have stored.
-func (k *kafkaClient) exportPositions(
-	ctx context.Context, c *subcommand.Invocation, skips *skipped,
+func exportPositions(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, skips *skipped,
 ) ([]position, error) {
 	patterns := c.StringSlice("group")
 	progress := c.Progress("groups read")
 
 	// An interrupted probe is no sign of an outage. The fetch then reports the interruption.
-	if k.reachesBroker(ctx) || ctx.Err() != nil {
-		all, err := k.fetchPositions(ctx, patterns, skips, progress)
+	if reachesBroker(ctx, client.Kafka) || ctx.Err() != nil {
+		all, err := fetchPositions(ctx, client, patterns, skips, progress)
 		if err != nil {
 			return nil, err
 		}
 
 		// A sidecar keeps the offsets of a deleted topic for a while.
-		return k.dropMissingPartitions(ctx, all, skips)
+		return dropMissingPartitions(ctx, client.Kafka, all, skips)
 	}
 
 	skips.add("groups whose offsets are kept upstream, and changes made directly in Kafka",
 		errors.New("the upstream cluster is unreachable, so these are the offsets that the sidecars have stored"))
-	stored, err := newClient(k.WithClientID(api.StoredOffsetsClientID))
+	stored, err := client.Kafka.WithClientID(api.StoredOffsetsClientID)
 	if err != nil {
 		return nil, err
 	}
 	defer stored.Close()
-	return stored.fetchPositions(ctx, patterns, skips, progress)
+	return fetchPositions(ctx, sidecars.New(stored), patterns, skips, progress)
 }
 
 // reachesBroker reports whether a request that a sidecar always forwards gets a response.
-func (k *kafkaClient) reachesBroker(ctx context.Context) bool {
+func reachesBroker(ctx context.Context, k *remote.Kafka) bool {
 	ctx, cancel := context.WithTimeout(ctx, brokerProbeTimeout)
 	defer cancel()
 	_, err := k.Raw.AskSeed(ctx, kmsg.NewPtrListOffsetsRequest())
@@ -196,10 +198,10 @@ func (k *kafkaClient) reachesBroker(ctx context.Context) bool {
 }
 
 // fetchPositions returns the committed offsets of the groups that match patterns.
-func (k *kafkaClient) fetchPositions(
-	ctx context.Context, patterns []string, skips *skipped, progress func(done, of int),
+func fetchPositions(
+	ctx context.Context, client *sidecars.Client, patterns []string, skips *skipped, progress func(done, of int),
 ) (all []position, err error) {
-	listed, err := k.listMatching(ctx, patterns, skips)
+	listed, err := listMatching(ctx, client, patterns, skips)
 	if err != nil {
 		return nil, err
 	}
@@ -207,8 +209,8 @@ func (k *kafkaClient) fetchPositions(
 	ids := listed.Groups()
 	committed := make([]kadm.OffsetResponses, len(ids))
 	errs := make([]error, len(ids))
-	err = k.ReadGroups(ctx, listed, progress, func(i int, coordinator api.Upstream) {
-		committed[i], errs[i] = k.CommittedOffsetsFrom(ctx, coordinator, ids[i])
+	err = client.Kafka.ReadGroups(ctx, listed, progress, func(i int, coordinator api.Upstream) {
+		committed[i], errs[i] = client.Kafka.CommittedOffsetsFrom(ctx, coordinator, ids[i])
 	})
 	if err != nil {
 		return nil, err

@@ -3,12 +3,12 @@ package groups
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -18,7 +18,7 @@ import (
 )
 
 // findGroup returns the listing of the named group, or an error if it does not exist.
-func (k *kafkaClient) findGroup(ctx context.Context, name string) (kadm.ListedGroup, error) {
+func findGroup(ctx context.Context, k *remote.Kafka, name string) (kadm.ListedGroup, error) {
 	all, conclusive, err := k.FindGroups(ctx, name)
 	if err != nil {
 		return kadm.ListedGroup{}, err
@@ -43,24 +43,26 @@ func (k *kafkaClient) findGroup(ctx context.Context, name string) (kadm.ListedGr
 	return found, nil
 }
 
-func (k *kafkaClient) unknownGroupError(ctx context.Context, id string) error {
-	return remote.NoGroupError(fmt.Sprintf("%s has no group %s%s", k.Label, phrase.Group(id), k.suggestGroup(ctx, id)))
+func unknownGroupError(ctx context.Context, k *remote.Kafka, id string) error {
+	return remote.NoGroupError(fmt.Sprintf("%s has no group %s%s", k.Label, phrase.Group(id), suggestGroup(ctx, k, id)))
 }
 
 // suggestGroup returns a "did you mean" hint for a mistyped group, or "" if no name is similar.
-func (k *kafkaClient) suggestGroup(ctx context.Context, typed string) string {
+func suggestGroup(ctx context.Context, k *remote.Kafka, typed string) string {
 	listed, _, _ := k.FindGroups(ctx, typed)
 	return phrase.DidYouMean(typed, listed.Groups())
 }
 
 // allGroups lists the applications' groups, and adds to missing those that it cannot list.
-func (k *kafkaClient) allGroups(ctx context.Context, missing *skipped) (_ kadm.ListedGroups, complete bool, _ error) {
-	listed, complete, err := k.Groups(ctx, missing.add)
+func allGroups(
+	ctx context.Context, client *sidecars.Client, missing *skipped,
+) (_ kadm.ListedGroups, complete bool, _ error) {
+	listed, complete, err := client.Kafka.Groups(ctx, missing.add)
 	if err != nil {
 		return nil, false, err
 	}
 
-	k.addUpstreamGroups(ctx, listed)
+	addUpstreamGroups(ctx, client, listed)
 	maps.DeleteFunc(listed, func(id string, _ kadm.ListedGroup) bool {
 		return strings.HasPrefix(id, settings.InternalGroupPrefix)
 	})
@@ -69,20 +71,10 @@ func (k *kafkaClient) allGroups(ctx context.Context, missing *skipped) (_ kadm.L
 
 // addUpstreamGroups adds the groups that the sidecars know to be owned by the upstream cluster. A sidecar lists such a
 // group only if a broker does, and has no way to say that one has failed. Reading the group will tell.
-func (k *kafkaClient) addUpstreamGroups(ctx context.Context, listed kadm.ListedGroups) {
-	if k.server != nil && k.server.kind != currentSidecar {
-		return
-	}
-
-	var known report.List
-	result, _ := k.requestView(ctx, api.ListView, api.CommandClientID)
-	if result == nil || json.Unmarshal(result.Body, &known) != nil {
-		return
-	}
-
-	for _, g := range known.Groups {
+func addUpstreamGroups(ctx context.Context, client *sidecars.Client, listed kadm.ListedGroups) {
+	for _, g := range client.KnownGroups(ctx) {
 		_, isListed := listed[g.Group]
-		if !isListed && g.Home == remote.OwnerUpstream && g.Reason != report.ReasonShare {
+		if !isListed && g.Home == sidecars.OwnerUpstream && g.Reason != report.ReasonShare {
 			listed[g.Group] = kadm.ListedGroup{Group: g.Group, Coordinator: remote.NoCoordinator}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -49,7 +50,9 @@ type liveSeek struct {
 }
 
 // newLiveSeek returns a seek that has not been sent yet, given the group's state and offsets.
-func newLiveSeek(output progress, cmd group.Command, state *group.Description, committed kadm.OffsetResponses) *liveSeek {
+func newLiveSeek(
+	output progress, cmd group.Command, state *group.Description, committed kadm.OffsetResponses,
+) *liveSeek {
 	s := &liveSeek{progress: output, cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
 	s.working = map[string]bool{}
 	s.stalled = addStalled(&s.cmd, state)
@@ -118,10 +121,10 @@ func (s *liveSeek) changes() (all []change) {
 }
 
 // start sends the command, and takes in the first report.
-func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.Time) error {
+func (s *liveSeek) start(ctx context.Context, client *sidecars.Client, deadline time.Time) error {
 	s.hintAt = time.Now().Add(removalHintAfter)
 	beforeSending := undoPoint()
-	state, err := s.send(ctx, kafka, deadline)
+	state, err := s.send(ctx, client, deadline)
 	if err != nil {
 		return err
 	}
@@ -142,14 +145,14 @@ func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.
 }
 
 // send returns the group's state once the sidecars have accepted the command.
-func (s *liveSeek) send(ctx context.Context, kafka *kafkaClient, deadline time.Time) (*group.Description, error) {
-	state, err := kafka.execute(ctx, deadline, s.group, &s.cmd)
-	if !isRefusal(err) {
+func (s *liveSeek) send(ctx context.Context, client *sidecars.Client, deadline time.Time) (*group.Description, error) {
+	state, err := client.Execute(ctx, deadline, s.group, &s.cmd)
+	if !sidecars.IsRefusal(err) {
 		return state, err
 	}
 
 	// The sidecars may have refused only a retry, after accepting an attempt whose response was lost.
-	state, _ = kafka.groupStateWithRetries(ctx, s.group)
+	state, _ = client.Validate(ctx, s.group, nil)
 	isOurs := func(seek group.Seek) bool { return seek.Command == s.cmd.ID }
 	if state != nil && slices.ContainsFunc(state.Control.Seeks, isOurs) {
 		return state, nil
@@ -158,8 +161,8 @@ func (s *liveSeek) send(ctx context.Context, kafka *kafkaClient, deadline time.T
 }
 
 // refresh polls the group, and the logs of the partitions that are still pending.
-func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
-	state, lastingErr := s.poll(ctx, kafka)
+func (s *liveSeek) refresh(ctx context.Context, client *sidecars.Client) {
+	state, lastingErr := s.poll(ctx, client)
 	s.lastPollFailed = state == nil
 	if lastingErr != nil {
 		for _, p := range s.pending() {
@@ -173,7 +176,7 @@ func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
 
 	hasAdvanced := s.observe(state)
 	if hasAdvanced || time.Since(s.logCheckedAt) >= logCheckInterval {
-		s.checkLogs(ctx, kafka)
+		s.checkLogs(ctx, client.Kafka)
 		s.logCheckedAt = time.Now()
 	}
 }
@@ -232,7 +235,7 @@ func (s *liveSeek) announceWait() {
 
 // checkLogs ends the seek in partitions whose topic is gone, or that have nothing to read at the fetched offset. No
 // commit will come in either. After an error, the next check decides.
-func (s *liveSeek) checkLogs(ctx context.Context, kafka *kafkaClient) {
+func (s *liveSeek) checkLogs(ctx context.Context, k *remote.Kafka) {
 	ctx, cancel := context.WithTimeout(ctx, remote.ListOffsetsTimeout)
 	defer cancel()
 
@@ -240,7 +243,7 @@ func (s *liveSeek) checkLogs(ctx context.Context, kafka *kafkaClient) {
 	for _, p := range s.pending() {
 		topicIDs[p.Topic] = p.TopicID
 	}
-	deleted := kafka.deletedTopics(ctx, topicIDs)
+	deleted := deletedTopics(ctx, k, topicIDs)
 
 	var fetched []*partitionSeek
 	fetchedTopics := map[string]bool{}
@@ -256,20 +259,20 @@ func (s *liveSeek) checkLogs(ctx context.Context, kafka *kafkaClient) {
 		return
 	}
 
-	endOf, err := kafka.ListOffsets(ctx, remote.LogEnd, slices.Sorted(maps.Keys(fetchedTopics))...)
+	endOf, err := k.ListOffsets(ctx, remote.LogEnd, slices.Sorted(maps.Keys(fetchedTopics))...)
 	if err != nil {
 		return
 	}
 	for _, p := range fetched {
 		if end, err := endOf(p.Topic, p.Partition); err == nil {
-			p.judgeByLogEnd(ctx, kafka, end)
+			p.judgeByLogEnd(ctx, k, end)
 		}
 	}
 }
 
 // isTailEmpty reports whether a log is known to have only transaction markers and aborted records from the target to
 // its end.
-func (k *kafkaClient) isTailEmpty(ctx context.Context, t group.Target, end int64) bool {
+func isTailEmpty(ctx context.Context, k *remote.Kafka, t group.Target, end int64) bool {
 	if t.Offset == end {
 		return true
 	}

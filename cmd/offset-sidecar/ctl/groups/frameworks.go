@@ -75,7 +75,7 @@ func (p *pauseChange) keepCopartitioned(ctx context.Context, d *group.Descriptio
 	if isWholeGroup := p.cmd.Targets[0].Topic == ""; isWholeGroup {
 		return nil
 	}
-	partitions, err := p.kafka.subscribedPartitions(ctx, d)
+	partitions, err := subscribedPartitions(ctx, p.client.Kafka, d)
 	if err != nil {
 		return err
 	}

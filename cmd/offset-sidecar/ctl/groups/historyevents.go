@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -87,7 +88,7 @@ func warnOfOtherRewinds(c *subcommand.Invocation, history *lag.CommitHistory) {
 
 // eventsInReport returns the events in the sidecars' report on the GROUP argument, if there is one.
 func eventsInReport(c *subcommand.Invocation) []group.Event {
-	noFallback := func(*kafkaClient, context.Context, *subcommand.Invocation) (any, error) {
+	noFallback := func(context.Context, *subcommand.Invocation, *sidecars.Client, *sidecars.Server) (any, error) {
 		return nil, errors.ErrUnsupported
 	}
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -71,7 +72,7 @@ func lastMistake(changes []lag.Change) (mistake []lag.Change) {
 // safeToUndo returns the partitions in which an undo restores the offset from before the mistake, finds its record
 // still in the log, and skips nothing. It returns none if it cannot check that.
 func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, before time.Time) (safe selection) {
-	ctx, k, done, err := connectGroups(c)
+	ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
 	if err != nil {
 		return nil
 	}
@@ -85,7 +86,7 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 		q.topics.add(change.Topic, change.Partition)
 		oldOffsets[change.TopicPartition()] = change.From
 	}
-	plan, err := k.planUndo(ctx, c, &q, before)
+	plan, err := planUndo(ctx, c, client, &q, before)
 	if err != nil {
 		return nil
 	}
@@ -94,11 +95,11 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 
 	var ignored skipped
 	wanted, _ := plan.positions(&q, &ignored)
-	wanted, err = k.dropInvalid(ctx, wanted, fromTarget, &ignored)
+	wanted, err = dropInvalid(ctx, client.Kafka, wanted, fromHistory, &ignored)
 	if err != nil {
 		return nil
 	}
-	logStart, err := k.ListOffsets(ctx, remote.LogStart, q.topics.topics()...)
+	logStart, err := client.Kafka.ListOffsets(ctx, remote.LogStart, q.topics.topics()...)
 	if err != nil {
 		return nil
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 )
@@ -22,7 +22,7 @@ type historyReader struct {
 	// since is zero if the whole history is wanted.
 	since time.Time
 	// Without --bootstrap, client is nil until Kafka's history is needed, because the client port may require a login.
-	client *kafkaClient
+	client *sidecars.Client
 }
 
 // readHistory returns the sidecars' history. If that does not cover the period, it adds Kafka's.
@@ -33,7 +33,7 @@ func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*s
 	defer reader.close()
 
 	if c.IsSet("bootstrap") {
-		client, err := bootstrapGroups(ctx, c)
+		client, err := sidecars.Connect(ctx, c, sidecars.AdminIfNamed)
 		if err != nil {
 			return nil, err
 		}
@@ -59,18 +59,18 @@ func (r *historyReader) close() {
 // readSidecars returns the sidecars' history, or nil if Kafka's is the only one to read.
 func (r *historyReader) readSidecars(ctx context.Context) (*lag.CommitHistory, error) {
 	if r.client != nil {
-		return r.client.sidecarHistory(ctx, r.invocation, r.query)
+		return sidecarHistory(ctx, r.client, r.query)
 	}
 	if r.query.source == sourceKafka {
 		return nil, nil
 	}
-	return decodeHistory(adminView(r.invocation, api.HistoryView, r.query.group))
+	return sidecars.AdminHistory(r.invocation, r.query.group)
 }
 
 // readKafka returns the selected part of Kafka's history. local is the sidecars' history, or nil.
 func (r *historyReader) readKafka(ctx context.Context, local *lag.CommitHistory) (*lag.CommitHistory, error) {
 	if r.client == nil {
-		client, err := bootstrapByAdmin(ctx, r.invocation)
+		client, err := sidecars.ConnectByAdmin(ctx, r.invocation, sidecars.AdminIfNamed)
 		if err != nil {
 			return nil, err
 		}
@@ -78,7 +78,7 @@ func (r *historyReader) readKafka(ctx context.Context, local *lag.CommitHistory)
 	}
 
 	history := &lag.CommitHistory{Group: r.query.group, Now: time.Now()}
-	err := r.client.readKafkaHistory(ctx, r.invocation, r.query, local, func(log *offsetslog.Log) error {
+	err := readKafkaHistory(ctx, r.invocation, r.client, r.query, local, func(log *offsetslog.Log) error {
 		period, err := log.Since(ctx, r.since, r.query.selects)
 		if err != nil {
 			return err
@@ -104,7 +104,7 @@ func (r *historyReader) kafkaOnly(ctx context.Context, localErr error) (*sourced
 			return nil, localErr
 		}
 		if r.since.IsZero() && len(r.query.topics) == 0 {
-			return nil, r.client.noKafkaHistoryError(ctx, r.query.group)
+			return nil, noKafkaHistoryError(ctx, r.client.Kafka, r.query.group)
 		}
 	}
 	return &sourcedHistory{*history, sourceKafka}, nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
@@ -43,7 +44,7 @@ func importFile(c *subcommand.Invocation) error {
 		return err
 	}
 
-	ctx, kafka, done, err := connectGroups(c)
+	ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
 	if err != nil {
 		return err
 	}
@@ -52,27 +53,27 @@ func importFile(c *subcommand.Invocation) error {
 	if !c.Bool("trust-offsets") {
 		fmt.Fprintln(c.Stderr, "warning: nothing shows that the file's offsets come from this cluster; "+uncheckable)
 	}
-	return importPositions(ctx, c, kafka, wanted, &skips)
+	return importPositions(ctx, c, client, wanted, &skips)
 }
 
 func importCluster(c *subcommand.Invocation) error {
 	sourceCtx, stop := c.Interruptible()
 	defer stop()
-	source, err := newClient(remote.ConnectWithFile(sourceCtx, c, "--from", c.String("from")))
+	source, err := remote.ConnectWithFile(sourceCtx, c, "--from", c.String("from"))
 	if err != nil {
 		return err
 	}
 	defer source.Close()
 
 	var skips skipped
-	wanted, err := source.fetchPositions(sourceCtx, c.StringSlice("group"), &skips, c.Progress("groups read"))
+	wanted, err := fetchPositions(sourceCtx, sidecars.New(source), c.StringSlice("group"), &skips, c.Progress("groups read"))
 
 	// A signal has to end the import here, because the next context will not see it.
 	if err := cmp.Or(err, sourceCtx.Err()); err != nil {
 		return err
 	}
 
-	ctx, kafka, done, err := connectGroups(c)
+	ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
 	if err != nil {
 		return err
 	}
@@ -80,28 +81,29 @@ func importCluster(c *subcommand.Invocation) error {
 
 	// The comparison comes first, because a copy with fewer partitions has the records of the others too.
 	if !c.Bool("trust-offsets") {
-		wanted, err = kafka.dropOtherLogs(ctx, c, source, wanted, &skips)
+		wanted, err = dropOtherLogs(ctx, c, client.Kafka, source, wanted, &skips)
 		if err != nil {
 			return err
 		}
 	}
 
-	// This reports a missing partition once, where applyPositions reports it for each group and line of a file.
-	wanted, err = kafka.dropMissingPartitions(ctx, wanted, &skips)
+	// This reports a missing partition once, where a reset reports it for each group and line of a file.
+	wanted, err = dropMissingPartitions(ctx, client.Kafka, wanted, &skips)
 	if err != nil {
 		return err
 	}
-	return importPositions(ctx, c, kafka, wanted, &skips)
+	return importPositions(ctx, c, client, wanted, &skips)
 }
 
 func importPositions(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, wanted []position, skips *skipped,
 ) error {
 	ids := slices.Sorted(maps.Keys(byGroup(wanted)))
-	if err := waitUntilEmpty(ctx, c, kafka, ids...); err != nil {
+	if err := waitUntilEmpty(ctx, c, client.Kafka, ids...); err != nil {
 		return err
 	}
-	return applyPositions(ctx, c, kafka, wanted, fromImport, skips)
+	r := &reset{invocation: c, client: client, from: fromImport, skips: skips}
+	return r.apply(ctx, wanted)
 }
 
 // readImportFile returns the positions to import from FILE, and prints how many rows it has read and ignored.

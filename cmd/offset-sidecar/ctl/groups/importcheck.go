@@ -39,7 +39,7 @@ var uncheckable = "in a copy of a topic, such as MirrorMaker's, the same offset 
 
 // logComparison compares the logs of the cluster at --from with those into which offsets are imported.
 type logComparison struct {
-	source, target             *kafkaClient
+	source, target             *remote.Kafka
 	sourceTopics, targetTopics kadm.TopicDetails
 	// results has one entry for all the groups that are at an offset.
 	results      map[logOffset]compared
@@ -67,8 +67,8 @@ type groupTopic struct{ group, topic string }
 
 // dropOtherLogs removes the positions in the topics that may have other records at those offsets, and adds them to
 // skips.
-func (k *kafkaClient) dropOtherLogs(
-	ctx context.Context, c *subcommand.Invocation, source *kafkaClient, all []position, skips *skipped,
+func dropOtherLogs(
+	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, source *remote.Kafka, all []position, skips *skipped,
 ) ([]position, error) {
 	targetTopics, err := k.DescribeTopics(ctx, topicsOf(all))
 	if err != nil {
@@ -218,7 +218,7 @@ func (l *logComparison) at(ctx context.Context, p position) compared {
 }
 
 func (l *logComparison) compare(ctx context.Context, p position) compared {
-	originals, err := l.source.readRaw(ctx, p, max(0, p.Offset-comparedAround))
+	originals, err := readRaw(ctx, l.source, p, max(0, p.Offset-comparedAround))
 	if err != nil {
 		return compared{err: fmt.Errorf("cannot read them at %s: %w", l.source.Label, err)}
 	}
@@ -232,7 +232,7 @@ func (l *logComparison) compare(ctx context.Context, p position) compared {
 		return result
 	}
 
-	copies, err := l.target.readRaw(ctx, p, originals.Records[0].Offset)
+	copies, err := readRaw(ctx, l.target, p, originals.Records[0].Offset)
 	if err != nil {
 		result.differs = errors.Is(err, peek.ErrPastEnd)
 		result.err = fmt.Errorf("cannot read them at %s: %w", l.target.Label, err)
@@ -285,7 +285,7 @@ func (l *logComparison) isCopiedElsewhere(ctx context.Context, p position, origi
 		return false, err
 	}
 
-	found, err := l.target.readRaw(ctx, p, offset)
+	found, err := readRaw(ctx, l.target, p, offset)
 	isCopy := func(r peek.Record) bool {
 		return r.Raw.Timestamp.Equal(original.Timestamp) && hasSameContent(r.Raw, original)
 	}
@@ -311,8 +311,8 @@ func resumeTime(records []peek.Record, offset int64) time.Time {
 }
 
 // readRaw reads the records that are compared, in the partition of p.
-func (k *kafkaClient) readRaw(ctx context.Context, p position, from int64) (*peek.Page, error) {
-	return k.readPage(ctx, peek.Query{
+func readRaw(ctx context.Context, k *remote.Kafka, p position, from int64) (*peek.Page, error) {
+	return readPage(ctx, k, peek.Query{
 		Topic: p.Topic, Partition: p.Partition, Offset: from, Count: 2 * comparedAround, KeepRaw: true,
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -35,7 +36,7 @@ func emptyGroupWait(c *subcommand.Invocation) time.Duration {
 
 // waitUntilEmpty waits until the groups have no members or --wait expires. Expiry is not an error: the next step
 // reports the remaining members.
-func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *kafkaClient, groups ...string) error {
+func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, groups ...string) error {
 	limit := emptyGroupWait(c)
 	if limit == 0 {
 		return nil
@@ -75,7 +76,7 @@ func hasConsumers(members []remote.Member) bool {
 }
 
 // liveHint returns the advice to add --live, if the subcommand has that flag and the sidecars would accept the seek.
-func (k *kafkaClient) liveHint(ctx context.Context, c *subcommand.Invocation, p position) string {
+func liveHint(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, p position) string {
 	isLive, hasFlag := c.Value("live").(bool)
 	if !hasFlag || isLive {
 		return ""
@@ -85,7 +86,7 @@ func (k *kafkaClient) liveHint(ctx context.Context, c *subcommand.Invocation, p 
 		ID: rand.Text(), Action: group.SeekAction, DeadlineMillis: int32(group.DefaultSeekDeadline.Milliseconds()),
 		Targets: []group.Target{{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset}},
 	}
-	if _, err := k.control(ctx, p.Group, seek, validateOnly); err != nil {
+	if _, err := client.Send(ctx, p.Group, seek, sidecars.ValidateOnly); err != nil {
 		return ""
 	}
 	return "add --live to keep them running, or "
@@ -93,8 +94,8 @@ func (k *kafkaClient) liveHint(ctx context.Context, c *subcommand.Invocation, p 
 
 // inUseError returns an error that names a group's members and, if they may have been killed, when they will expire.
 // There must be at least one member. hint is the result of liveHint, or "".
-func (k *kafkaClient) inUseError(
-	ctx context.Context, c *subcommand.Invocation, id string, members []remote.Member, hint string,
+func inUseError(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, id string, members []remote.Member, hint string,
 ) error {
 	if !hasConsumers(members) {
 		return fmt.Errorf("the group is claimed by sidecar cluster %s, "+
@@ -103,7 +104,7 @@ func (k *kafkaClient) inUseError(
 	}
 
 	// The Kafka protocol does not expose heartbeats, but the sidecars' report has them.
-	r := k.optionalReport(ctx, c, id)
+	r := client.OptionalReport(ctx, id)
 	heardDuringWait := false
 	var expiresIn time.Duration
 	for i := range members {

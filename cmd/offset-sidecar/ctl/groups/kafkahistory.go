@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -67,26 +68,17 @@ func (q *historyQuery) fallsBackToKafka(err error) bool {
 }
 
 // sidecarHistory returns the sidecars' history, or nil if Kafka's is the only one to read.
-func (k *kafkaClient) sidecarHistory(
-	ctx context.Context, c *subcommand.Invocation, q *historyQuery,
-) (*lag.CommitHistory, error) {
-	s, err := k.identify(ctx, q.group)
+func sidecarHistory(ctx context.Context, client *sidecars.Client, q *historyQuery) (*lag.CommitHistory, error) {
+	s, err := client.Identify(ctx, q.group)
 	switch {
 	case err != nil || q.source == sourceKafka:
 		return nil, err
-	case s.kind != plainBroker || k.adminMatches:
-		return decodeHistory(k.view(ctx, c, api.HistoryView, q.group))
+	case client.ServesViews(s):
+		return client.History(ctx, q.group)
 	case q.source == sourceSidecars:
-		return nil, k.needsSidecarError("--source sidecars")
+		return nil, client.NeedsSidecarError("--source sidecars")
 	}
 	return nil, nil
-}
-
-func decodeHistory(resp remote.Response, err error) (history *lag.CommitHistory, _ error) {
-	if err == nil {
-		err = resp.Decode(&history)
-	}
-	return history, err
 }
 
 // errNotMirrored rules out Kafka's history: a group of the same name there may belong to another application.
@@ -103,18 +95,18 @@ func hasPrivateOffsets(mode string, local *lag.CommitHistory) bool {
 
 // readKafkaHistory calls read with a group's partition of Kafka's own offsets topic. local is the sidecars'
 // history, or nil.
-func (k *kafkaClient) readKafkaHistory(
-	ctx context.Context, c *subcommand.Invocation, q *historyQuery, local *lag.CommitHistory,
+func readKafkaHistory(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, q *historyQuery, local *lag.CommitHistory,
 	read func(*offsetslog.Log) error,
 ) error {
-	s, err := k.identify(ctx, q.group)
+	s, err := client.Identify(ctx, q.group)
 	if err != nil {
 		return err
 	}
 	switch {
-	case s.kind == olderSidecar:
-		return fmt.Errorf("the sidecar at %s runs an older version, which cannot read Kafka's history; "+
-			"upgrade it, or set --bootstrap to a broker", k.Label)
+	case s.Kind == sidecars.SidecarOnOldKafka:
+		return fmt.Errorf("the sidecar at %s is in front of Kafka before 2.4, and cannot read Kafka's history; "+
+			"set --bootstrap to a broker", client.Kafka.Label)
 	case hasPrivateOffsets(s.Mode, local):
 		return errNotMirrored
 	case s.Outage && local != nil:
@@ -122,30 +114,30 @@ func (k *kafkaClient) readKafkaHistory(
 			"check 'offset-sidecar status'")
 	}
 
-	log, client, err := k.openKafkaHistory(ctx, c, q.group)
+	log, reader, err := openKafkaHistory(ctx, c, client.Kafka, s.Kind, q.group)
 	if err != nil {
-		return k.kafkaHistoryError(err)
+		return kafkaHistoryError(client.Kafka, err)
 	}
-	defer client.Close()
+	defer reader.Close()
 
 	log.Progress = c.Progress("records of " + phrase.Partition(group.OffsetsTopic, log.Partition) + " read")
 	if err := read(log); err != nil {
-		return k.kafkaHistoryError(err)
+		return kafkaHistoryError(client.Kafka, err)
 	}
 
 	// The sidecars' own offsets may not have been mirrored yet, so they need not have left a trace.
 	if local != nil && !local.Upstream {
 		return nil
 	}
-	if err := k.checkTrace(ctx, log, q.group); err != nil {
-		return k.kafkaHistoryError(err)
+	if err := checkTrace(ctx, client.Kafka, log, q.group); err != nil {
+		return kafkaHistoryError(client.Kafka, err)
 	}
 	return nil
 }
 
 // openKafkaHistory opens a group's partition of Kafka's own offsets topic. The caller closes the client.
-func (k *kafkaClient) openKafkaHistory(
-	ctx context.Context, c *subcommand.Invocation, id string,
+func openKafkaHistory(
+	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, kind sidecars.Kind, id string,
 ) (*offsetslog.Log, *remote.Kafka, error) {
 	// This client id makes a sidecar serve Kafka's offsets topic instead of its own.
 	client, err := k.WithClientID(api.KafkaHistoryClientID)
@@ -158,15 +150,15 @@ func (k *kafkaClient) openKafkaHistory(
 	}
 	client.Close()
 
-	if errors.Is(err, kerr.TopicAuthorizationFailed) && k.server.kind != plainBroker {
-		return k.openWithSidecarLogin(ctx, c, id)
+	if errors.Is(err, kerr.TopicAuthorizationFailed) && kind != sidecars.Broker {
+		return openWithSidecarLogin(ctx, c, k, id)
 	}
 	return nil, nil, err
 }
 
 // openWithSidecarLogin is openKafkaHistory past the sidecar, which does not lend its login for that topic.
-func (k *kafkaClient) openWithSidecarLogin(
-	ctx context.Context, c *subcommand.Invocation, id string,
+func openWithSidecarLogin(
+	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, id string,
 ) (log *offsetslog.Log, _ *remote.Kafka, _ error) {
 	direct, err := k.ConnectUpstream(ctx, c)
 	if err != nil {
@@ -186,7 +178,7 @@ func (k *kafkaClient) openWithSidecarLogin(
 }
 
 // kafkaHistoryError wraps an error from reading Kafka's history, with the fix if one is known.
-func (k *kafkaClient) kafkaHistoryError(err error) error {
+func kafkaHistoryError(k *remote.Kafka, err error) error {
 	switch {
 	case errors.Is(err, remote.ErrNoSidecarLogin):
 		err = errors.New("access is denied, and a sidecar does not lend its login for that topic; " +
@@ -203,7 +195,7 @@ func (k *kafkaClient) kafkaHistoryError(err error) error {
 
 // checkTrace returns an error if a group has offsets, but the log has no commit of it. Compaction always keeps the
 // last one, so this cannot be the group's history.
-func (k *kafkaClient) checkTrace(ctx context.Context, log *offsetslog.Log, id string) error {
+func checkTrace(ctx context.Context, k *remote.Kafka, log *offsetslog.Log, id string) error {
 	if log.HasSeenGroup() {
 		return nil
 	}
@@ -222,7 +214,7 @@ func (k *kafkaClient) checkTrace(ctx context.Context, log *offsetslog.Log, id st
 		"if this cluster stores offsets elsewhere, only sidecars can keep a history", phrase.Group(id), log.Partition)
 }
 
-func (k *kafkaClient) noKafkaHistoryError(ctx context.Context, id string) error {
+func noKafkaHistoryError(ctx context.Context, k *remote.Kafka, id string) error {
 	return fmt.Errorf("%s: group %s has no commits in Kafka's history%s",
-		k.Label, phrase.Group(id), k.suggestGroup(ctx, id))
+		k.Label, phrase.Group(id), suggestGroup(ctx, k, id))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -34,8 +35,10 @@ func groupsList(c *subcommand.Invocation) error {
 	}
 
 	l := &listing{topics: topics, watch: watching}
-	fallback := func(k *kafkaClient, ctx context.Context, c *subcommand.Invocation) (any, error) {
-		return l.fromBroker(ctx, c, k)
+	fallback := func(
+		ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, server *sidecars.Server,
+	) (any, error) {
+		return l.fromBroker(ctx, c, client, server)
 	}
 	fetch := reportFetcher(c, api.ListView, fallback)
 	if len(topics) > 0 {
@@ -74,27 +77,31 @@ type listing struct {
 // fetchReaders lists the groups that read the selected topics. The sidecars' list names no topics, so the groups are
 // always found with Kafka requests. Their rows come from that list if there is one, because it has their status.
 func (l *listing) fetchReaders(c *subcommand.Invocation) (remote.Response, error) {
-	ctx, k, done, err := connectGroups(c)
+	ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
 	if err != nil {
 		return remote.Response{}, err
 	}
 	defer done()
 
-	resp, viewErr := k.view(ctx, c, api.ListView, commandGroup(c))
-	if viewErr != nil && !errors.As(viewErr, new(noViewError)) {
+	server, err := client.Identify(ctx, sidecars.AnyGroup)
+	if err != nil {
+		return remote.Response{}, err
+	}
+	resp, viewErr := client.View(ctx, api.ListView, sidecars.AnyGroup)
+	if viewErr != nil && !errors.As(viewErr, new(sidecars.NoViewError)) {
 		return resp, viewErr
 	}
 
 	// A topic that is mistyped or hidden from the login would seem to have no readers.
-	if _, err := k.describeSelected(ctx, l.topics); err != nil {
+	if _, err := describeSelected(ctx, client.Kafka, l.topics); err != nil {
 		return resp, err
 	}
-	readers, err := l.fromBroker(ctx, c, k)
+	readers, err := l.fromBroker(ctx, c, client, server)
 	if err != nil {
 		return resp, err
 	}
 	if viewErr != nil {
-		return remote.ResponseOf(k.Label, readers)
+		return remote.ResponseOf(client.Kafka.Label, readers)
 	}
 
 	var all report.List
@@ -112,17 +119,19 @@ func (l *listing) fetchReaders(c *subcommand.Invocation) (remote.Response, error
 	}
 	all.Groups = readers.Groups
 	all.More = 0
-	return remote.ResponseOf(k.Label, all)
+	return remote.ResponseOf(client.Kafka.Label, all)
 }
 
 // fromBroker builds the list from ordinary Kafka requests.
-func (l *listing) fromBroker(ctx context.Context, c *subcommand.Invocation, k *kafkaClient) (*report.List, error) {
-	l.isAtBroker = k.server.kind == plainBroker && !k.adminMatches
-	listed, _, err := k.allGroups(ctx, &l.missing)
+func (l *listing) fromBroker(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, server *sidecars.Server,
+) (*report.List, error) {
+	l.isAtBroker = !client.ServesViews(server)
+	listed, _, err := allGroups(ctx, client, &l.missing)
 	if err != nil {
 		return nil, err
 	}
-	results, err := l.readSelected(ctx, c, k, listed)
+	results, err := l.readSelected(ctx, c, client, server, listed)
 	if err != nil {
 		return nil, err
 	}
@@ -133,10 +142,10 @@ func (l *listing) fromBroker(ctx context.Context, c *subcommand.Invocation, k *k
 		for _, result := range results {
 			selected[result.Group] = listed[result.Group]
 		}
-		results, all.Observation, err = observe.List(ctx, k.Kafka, selected, l.watch.options())
+		results, all.Observation, err = observe.List(ctx, client.Kafka, selected, l.watch.options())
 		l.watch.finish(ctx, all.Observation)
 	} else {
-		err = observe.AddLag(ctx, k.Kafka, c.Stderr, observe.CompleteReports(results)...)
+		err = observe.AddLag(ctx, client.Kafka, c.Stderr, observe.CompleteReports(results)...)
 	}
 	if err != nil {
 		return nil, err
@@ -156,12 +165,12 @@ func (l *listing) fromBroker(ctx context.Context, c *subcommand.Invocation, k *k
 
 // readSelected returns the groups that belong in the list, sorted by name.
 func (l *listing) readSelected(
-	ctx context.Context, c *subcommand.Invocation, k *kafkaClient, listed kadm.ListedGroups,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, server *sidecars.Server, listed kadm.ListedGroups,
 ) (selected []observe.Result, err error) {
 	ids := listed.Groups()
 	results := make([]observe.Result, len(ids))
-	err = k.ReadGroups(ctx, listed, c.Progress("groups read"), func(i int, coordinator api.Upstream) {
-		results[i].Report, results[i].Err = k.describeGroup(ctx, coordinator, ids[i])
+	err = client.Kafka.ReadGroups(ctx, listed, c.Progress("groups read"), func(i int, coordinator api.Upstream) {
+		results[i].Report, results[i].Err = describeGroup(ctx, client, server, coordinator, ids[i])
 	})
 	if err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -47,17 +48,16 @@ func checkLiveFlags(c *subcommand.Invocation) error {
 	return checkReleaseTimeout(c)
 }
 
-// applyLive is applyPositions with --live. The positions must be valid.
-func applyLive(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
-) error {
+// applyLive is apply with --live. The positions must be valid.
+func (r *reset) applyLive(ctx context.Context, wanted []position) error {
+	c := r.invocation
 	if len(wanted) == 0 {
-		return skips.totalFailure()
+		return r.skips.totalFailure()
 	}
-	if err := kafka.checkControl(ctx, wanted[0].Group, "--live"); err != nil {
+	if err := r.client.CheckControl(ctx, wanted[0].Group, "--live"); err != nil {
 		return err
 	}
-	seeks, uncoordinated, err := planLiveSeeks(ctx, c, kafka, wanted, skips)
+	seeks, uncoordinated, err := r.planLiveSeeks(ctx, wanted)
 	if err != nil {
 		return err
 	}
@@ -65,47 +65,48 @@ func applyLive(
 	// A group that the sidecars do not coordinate gets a plain commit, which checks that it has no members.
 	succeeded := false
 	if len(uncoordinated) > 0 {
-		succeeded, err = commitPositions(ctx, c, kafka, uncoordinated, skips)
+		succeeded, err = r.applyStopped(ctx, uncoordinated)
 		if err != nil {
 			return err
 		}
 	}
 
 	if len(seeks) == 0 {
-		return skips.err(succeeded)
+		return r.skips.err(succeeded)
 	}
 
 	// Only 'groups seek' has --save, and it changes a single group.
-	saved, err := kafka.saveSkips(ctx, c, seeks[0].widest)
+	saved, err := saveSkips(ctx, c, r.client.Kafka, seeks[0].widest)
 	if err != nil {
 		return err
 	}
 	if !c.Bool("execute") {
 		phrase.Fprintf(c.Stdout, "%s\n", subcommand.DryRunNotice(true))
-		return skips.partialFailure()
+		return r.skips.partialFailure()
 	}
 
-	seekErr := runLiveSeeks(ctx, c, kafka, seeks, succeeded, skips)
+	seekErr := r.runLiveSeeks(ctx, seeks, succeeded)
 	if err := saved.widen(seeks[0].changes()); err != nil {
 		return err
 	}
-	saved.printNextStep(ctx, kafka)
+	saved.printNextStep(ctx, r.client)
 	return seekErr
 }
 
 // planLiveSeeks plans and prints a seek for each group that the sidecars coordinate at present. It also returns the
 // positions of the other groups.
-func planLiveSeeks(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
+func (r *reset) planLiveSeeks(
+	ctx context.Context, wanted []position,
 ) (seeks []*liveSeek, uncoordinated []position, err error) {
+	c := r.invocation
 	groups := byGroup(wanted)
-	err = eachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, c.Progress("groups checked"), func(id string) error {
-		targets := commandTargets(groups[id], skips)
+	err = eachGroup(ctx, slices.Sorted(maps.Keys(groups)), r.skips, c.Progress("groups checked"), func(id string) error {
+		targets := commandTargets(groups[id], r.skips)
 		if len(targets) == 0 {
 			return nil
 		}
 
-		seek, err := planLiveSeek(ctx, c, kafka, id, targets)
+		seek, err := r.planLiveSeek(ctx, id, targets)
 		if errors.Is(err, kerr.GroupIDNotFound) {
 			uncoordinated = append(uncoordinated, groups[id]...)
 			return nil
@@ -114,7 +115,7 @@ func planLiveSeeks(
 			return err
 		}
 
-		seek.printPlan(ctx, kafka)
+		seek.printPlan(ctx, r.client.Kafka, r.from)
 		seeks = append(seeks, seek)
 		return nil
 	})
@@ -136,9 +137,8 @@ func commandTargets(wanted []position, skips *skipped) (targets []group.Target) 
 }
 
 // planLiveSeek validates the seek of one group at the sidecars.
-func planLiveSeek(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, id string, targets []group.Target,
-) (*liveSeek, error) {
+func (r *reset) planLiveSeek(ctx context.Context, id string, targets []group.Target) (*liveSeek, error) {
+	c := r.invocation
 	cmd := group.Command{
 		Author:         audit.Author(c),
 		ID:             rand.Text(),
@@ -146,7 +146,8 @@ func planLiveSeek(
 		Targets:        targets,
 		DeadlineMillis: releaseTimeoutMillis(c),
 	}
-	state, err := kafka.validate(ctx, id, &cmd)
+	cmd.Command = r.from.eventCommand()
+	state, err := r.client.Validate(ctx, id, &cmd)
 	if errors.Is(err, kerr.InvalidRequest) {
 		return nil, fmt.Errorf("%w. A group whose consumers have stopped does not need --live", err)
 	}
@@ -158,11 +159,11 @@ func planLiveSeek(
 	if err := output.fitSeekToFramework(state, &cmd); err != nil {
 		return nil, err
 	}
-	committed, err := kafka.CommittedOffsets(ctx, id)
+	committed, err := r.client.Kafka.CommittedOffsets(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	if err := kafka.markForward(ctx, c.String("to"), cmd.Targets, committed); err != nil {
+	if err := markForward(ctx, r.client.Kafka, c.String("to"), cmd.Targets, committed); err != nil {
 		return nil, err
 	}
 	return newLiveSeek(output, cmd, state, committed), nil
@@ -170,8 +171,8 @@ func planLiveSeek(
 
 // markForward keeps a seek to the log's end, or by a positive distance, from moving back a consumer that gets further
 // before the offset is written. An offset beyond the end of its log must still move back.
-func (k *kafkaClient) markForward(
-	ctx context.Context, to string, targets []group.Target, committed kadm.OffsetResponses,
+func markForward(
+	ctx context.Context, k *remote.Kafka, to string, targets []group.Target, committed kadm.OffsetResponses,
 ) error {
 	if to != "latest" && !strings.HasPrefix(to, "+") {
 		return nil
@@ -196,42 +197,40 @@ func (k *kafkaClient) markForward(
 
 // runLiveSeeks executes the seeks, follows them to their end and reports the result. succeeded means that the command
 // has already changed another group.
-func runLiveSeeks(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient,
-	seeks []*liveSeek, succeeded bool, skips *skipped,
-) error {
+func (r *reset) runLiveSeeks(ctx context.Context, seeks []*liveSeek, succeeded bool) error {
+	c := r.invocation
 	fmt.Fprintln(c.Stdout)
 	deadline := time.Now().Add(controlWait(c))
-	started, othersMayHaveStarted := startLiveSeeks(ctx, kafka, seeks, deadline, skips)
+	started, othersMayHaveStarted := startLiveSeeks(ctx, r.client, seeks, deadline, r.skips)
 	if len(started) == 0 && !othersMayHaveStarted {
-		return skips.err(succeeded)
+		return r.skips.err(succeeded)
 	}
-	followLiveSeeks(ctx, kafka, started, deadline)
+	followLiveSeeks(ctx, r.client, started, deadline)
 
 	var changed []position
 	for _, s := range started {
 		s.stopWaiting(ctx)
 		s.printResult()
-		anySucceeded := s.collectOutcomes(skips)
+		anySucceeded := s.collectOutcomes(r.skips)
 		succeeded = succeeded || anySucceeded
 		changed = append(changed, newPositions(s.changes())...)
 	}
-	kafka.awaitMirrored(ctx, c, changed, skips)
+	awaitMirrored(ctx, c, r.client, changed, r.skips)
 
 	// Offsets may have changed even where no consumer has followed, so the error must not say that nothing was done.
 	switch {
-	case len(*skips) == 0:
+	case len(*r.skips) == 0:
 		return nil
 	case succeeded:
-		return exit.PartialError(skips.list("not every partition has followed:"))
+		return exit.PartialError(r.skips.list("not every partition has followed:"))
 	}
-	return skips.list("no partition is known to have followed:")
+	return r.skips.list("no partition is known to have followed:")
 }
 
 // startLiveSeeks sends the seeks, returns those that were accepted, and adds the others to skips. Of the others, one
 // that got no response may have started too.
 func startLiveSeeks(
-	ctx context.Context, kafka *kafkaClient, seeks []*liveSeek, deadline time.Time, skips *skipped,
+	ctx context.Context, client *sidecars.Client, seeks []*liveSeek, deadline time.Time, skips *skipped,
 ) (started []*liveSeek, othersMayHaveStarted bool) {
 	for _, s := range seeks {
 		if ctx.Err() != nil {
@@ -239,9 +238,9 @@ func startLiveSeeks(
 			continue
 		}
 
-		if err := s.start(ctx, kafka, deadline); err != nil {
+		if err := s.start(ctx, client, deadline); err != nil {
 			skips.add(phrase.Group(s.group), err)
-			if !isRefusal(err) {
+			if !sidecars.IsRefusal(err) {
 				othersMayHaveStarted = true
 			}
 			continue
@@ -252,14 +251,14 @@ func startLiveSeeks(
 }
 
 // followLiveSeeks polls the seeks until none is open, the deadline has passed, or the command is interrupted.
-func followLiveSeeks(ctx context.Context, kafka *kafkaClient, seeks []*liveSeek, deadline time.Time) {
+func followLiveSeeks(ctx context.Context, client *sidecars.Client, seeks []*liveSeek, deadline time.Time) {
 	for slices.ContainsFunc(seeks, (*liveSeek).isOpen) && time.Now().Before(deadline) {
 		if !nextPoll(ctx) {
 			return
 		}
 		for _, s := range seeks {
 			if s.isOpen() {
-				s.refresh(ctx, kafka)
+				s.refresh(ctx, client)
 			}
 		}
 	}

@@ -7,16 +7,17 @@ import (
 	"slices"
 	"text/tabwriter"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // printPlan prints the members that the seek affects, and the records that it replays or skips.
-func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
+func (s *liveSeek) printPlan(ctx context.Context, k *remote.Kafka, from origin) {
 	out := s.invocation.Stdout
 	changes := s.changes()
 	s.printTable("RECORDS", (*partitionSeek).effectText)
-	kafka.previewSkipped(ctx, s.invocation, changes)
+	previewSkipped(ctx, s.invocation, k, changes)
 
 	var toReplay, toSkip int64
 	for _, c := range changes {
@@ -28,7 +29,7 @@ func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 	}
 	phrase.Fprintf(out, "%s to replay and %d to skip, counted from the committed offsets.\n",
 		phrase.Quantity(int(toReplay), "record"), toSkip)
-	printSaveHint(s.invocation, changes)
+	printSaveHint(s.invocation, from, changes)
 	if s.replacesUnsettledSeek() {
 		phrase.Fprintf(s.invocation.Stderr,
 			"warning: this replaces a recent seek, so FROM may not be where the consumers are\n")

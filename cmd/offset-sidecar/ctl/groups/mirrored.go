@@ -9,11 +9,9 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -24,15 +22,17 @@ var errUnconfirmed = errors.New("the upstream cluster has not confirmed it yet")
 
 // awaitMirrored waits until the upstream cluster has the changed offsets of mirrored groups, or adds the groups to
 // skips. A recovery can lose what only the sidecars have, and a lost rewind skips records.
-func (k *kafkaClient) awaitMirrored(ctx context.Context, c *subcommand.Invocation, changed []position, skips *skipped) {
+func awaitMirrored(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changed []position, skips *skipped,
+) {
 	groups := byGroup(changed)
 	progress := c.Progress("groups mirrored")
 	deadline := time.Now().Add(copyWait)
 
 	for i, id := range slices.Sorted(maps.Keys(groups)) {
-		err := k.awaitGroupMirrored(ctx, deadline, groups[id])
+		err := awaitGroupMirrored(ctx, client, deadline, groups[id])
 		switch {
-		case errors.Is(err, errNoControl):
+		case errors.Is(err, sidecars.ErrNotServed):
 			// The offsets were committed to Kafka itself.
 			return
 		case err != nil:
@@ -45,15 +45,15 @@ func (k *kafkaClient) awaitMirrored(ctx context.Context, c *subcommand.Invocatio
 	}
 }
 
-// awaitGroupMirrored is awaitMirrored for the positions of one group. It returns errNoControl if k is not connected to
-// a sidecar, and otherwise why they are not confirmed.
-func (k *kafkaClient) awaitGroupMirrored(ctx context.Context, deadline time.Time, changed []position) error {
+// awaitGroupMirrored is awaitMirrored for the positions of one group. It returns sidecars.ErrNotServed at a broker,
+// , and otherwise why they are not confirmed.
+func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline time.Time, changed []position) error {
 	// Even after the deadline, every group is asked once.
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), time.Second))
 	defer cancel()
 
 	for {
-		err := k.checkMirrored(ctx, changed)
+		err := checkMirrored(ctx, client, changed)
 		if !errors.Is(err, errUnconfirmed) {
 			return err
 		}
@@ -64,15 +64,15 @@ func (k *kafkaClient) awaitGroupMirrored(ctx context.Context, deadline time.Time
 }
 
 // checkMirrored is one poll of awaitGroupMirrored. It returns errUnconfirmed if another one may succeed.
-func (k *kafkaClient) checkMirrored(ctx context.Context, changed []position) error {
-	state, err := k.groupState(ctx, changed[0].Group)
-	if isRefusal(err) {
+func checkMirrored(ctx context.Context, client *sidecars.Client, changed []position) error {
+	state, err := client.State(ctx, changed[0].Group)
+	if sidecars.IsRefusal(err) {
 		// Either Kafka has served the commit, or the sidecars have just lost the group. The offsets show which.
-		return k.checkStillCommitted(ctx, changed)
+		return checkStillCommitted(ctx, client.Kafka, changed)
 	}
 	if err != nil {
-		if errors.Is(err, errNoControl) || k.predatesControl(ctx) {
-			return errNoControl
+		if errors.Is(err, sidecars.ErrNotServed) {
+			return sidecars.ErrNotServed
 		}
 		return errUnconfirmed
 	}
@@ -87,7 +87,7 @@ func (k *kafkaClient) checkMirrored(ctx context.Context, changed []position) err
 }
 
 // checkStillCommitted returns an error unless the positions of one group are its committed offsets.
-func (k *kafkaClient) checkStillCommitted(ctx context.Context, changed []position) error {
+func checkStillCommitted(ctx context.Context, k *remote.Kafka, changed []position) error {
 	committed, err := k.CommittedOffsets(ctx, changed[0].Group)
 	for _, p := range changed {
 		if !p.matches(committed) {
@@ -123,14 +123,14 @@ func areMirrored(changed []position, unmirrored []group.UnmirroredOffset) bool {
 
 // awaitDeletionMirrored waits until the upstream cluster no longer has the offsets of a deleted group, if it is mirrored.
 // Otherwise new sidecars would import them again.
-func (k *kafkaClient) awaitDeletionMirrored(ctx context.Context, c *subcommand.Invocation, id string) error {
+func awaitDeletionMirrored(ctx context.Context, client *sidecars.Client, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, copyWait)
 	defer cancel()
 
-	if server, err := k.identify(ctx, id); err == nil && (server.kind == plainBroker || server.isUnmirrored()) {
+	if server, err := client.Identify(ctx, id); err == nil && (server.Kind == sidecars.Broker || server.IsUnmirrored()) {
 		return nil
 	}
-	for !k.isDeletedUpstream(ctx, c, id) {
+	for !isDeletedUpstream(ctx, client, id) {
 		if !nextPoll(ctx) {
 			return errUnconfirmed
 		}
@@ -139,17 +139,10 @@ func (k *kafkaClient) awaitDeletionMirrored(ctx context.Context, c *subcommand.I
 }
 
 // isDeletedUpstream reports whether the sidecars are known to have finished a deletion.
-func (k *kafkaClient) isDeletedUpstream(ctx context.Context, c *subcommand.Invocation, id string) bool {
-	resp, err := k.view(ctx, c, api.GroupView, id)
+func isDeletedUpstream(ctx context.Context, client *sidecars.Client, id string) bool {
+	r, err := client.Report(ctx, id)
 	if err != nil {
 		return errors.As(err, new(remote.NoGroupError))
 	}
-
-	var r report.Report
-	return resp.Decode(&r) == nil && !r.Deleting
-}
-
-// isUnmirrored reports whether a sidecar is known to keep the changes of the command's group from the upstream cluster.
-func (s *server) isUnmirrored() bool {
-	return s.Mode == ownership.Off.String() || s.Mode == ownership.ImportOffsets.String()
+	return !r.Deleting
 }

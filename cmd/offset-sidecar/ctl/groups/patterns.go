@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
@@ -38,8 +39,10 @@ func unmatchedPatterns(patterns, groups []string, where, hint string) (reported 
 
 // listMatching lists the groups that match patterns, except for share groups, which have no committed offsets, and the
 // sidecars' own. It adds to skips each pattern that matches nothing, and fails if none matches.
-func (k *kafkaClient) listMatching(ctx context.Context, patterns []string, skips *skipped) (kadm.ListedGroups, error) {
-	listed, complete, err := k.listCandidates(ctx, patterns, skips)
+func listMatching(
+	ctx context.Context, client *sidecars.Client, patterns []string, skips *skipped,
+) (kadm.ListedGroups, error) {
+	listed, complete, err := listCandidates(ctx, client, patterns, skips)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +52,7 @@ func (k *kafkaClient) listMatching(ctx context.Context, patterns []string, skips
 
 	// An incomplete listing cannot show that a pattern matches nothing.
 	if complete {
-		unmatched := unmatchedPatterns(patterns, listed.Groups(), k.Label,
+		unmatched := unmatchedPatterns(patterns, listed.Groups(), client.Kafka.Label,
 			"; a sidecar lists only groups that have been used through the sidecars")
 		if len(patterns) > 0 && len(unmatched) == len(patterns) {
 			return nil, unmatched.totalFailure()
@@ -63,14 +66,14 @@ func (k *kafkaClient) listMatching(ctx context.Context, patterns []string, skips
 
 // listCandidates lists at least the groups that match patterns. Groups that are named in full need only their own
 // brokers.
-func (k *kafkaClient) listCandidates(
-	ctx context.Context, patterns []string, skips *skipped,
+func listCandidates(
+	ctx context.Context, client *sidecars.Client, patterns []string, skips *skipped,
 ) (_ kadm.ListedGroups, complete bool, _ error) {
 	if len(patterns) > 0 && !slices.ContainsFunc(patterns, hasWildcard) {
-		listed, _, err := k.FindGroups(ctx, patterns...)
+		listed, _, err := client.Kafka.FindGroups(ctx, patterns...)
 		if err != nil || remote.ListsAll(listed, patterns) {
 			return listed, true, err
 		}
 	}
-	return k.allGroups(ctx, skips)
+	return allGroups(ctx, client, skips)
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -37,8 +39,8 @@ var untilFlag = []cli.Flag{&cli.StringFlag{
 // pauseChange is a pause or resume of one group. plan sets its fields, and run only reads them.
 type pauseChange struct {
 	progress
-	kafka *kafkaClient
-	cmd   group.Command
+	client *sidecars.Client
+	cmd    group.Command
 
 	// before has the pauses that an undo must bring back.
 	before group.Pauses
@@ -69,13 +71,13 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 			return err
 		}
 
-		ctx, kafka, done, err := connectGroups(c)
+		ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
 		if err != nil {
 			return err
 		}
 		defer done()
 
-		p := &pauseChange{progress: newProgress(c, id), kafka: kafka, cmd: cmd}
+		p := &pauseChange{progress: newProgress(c, id), client: client, cmd: cmd}
 		hasEffect, err := p.plan(ctx)
 		if err != nil {
 			return err
@@ -122,13 +124,13 @@ func parsePauseCommand(c *subcommand.Invocation, action group.Action) (group.Com
 // plan validates the command and prints its effect. It reports whether there is one.
 func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	action := string(p.cmd.Action)
-	if err := p.kafka.checkControl(ctx, p.group, "'groups "+action+"'"); err != nil {
+	if err := p.client.CheckControl(ctx, p.group, "'groups "+action+"'"); err != nil {
 		return false, err
 	}
 
-	d, err := p.kafka.validate(ctx, p.group, &p.cmd)
+	d, err := p.client.Validate(ctx, p.group, &p.cmd)
 	if errors.Is(err, kerr.GroupIDNotFound) {
-		known, _, _ := p.kafka.FindGroups(ctx, p.group)
+		known, _, _ := p.client.Kafka.FindGroups(ctx, p.group)
 		if isUnlisted := known[p.group].Group == ""; isUnlisted {
 			err = fmt.Errorf("%w%s", err, phrase.DidYouMean(p.group, known.Groups()))
 		}
@@ -182,7 +184,7 @@ func (p *pauseChange) checkTargets(ctx context.Context, d *group.Description) er
 			continue
 		}
 
-		if _, err := p.kafka.describeSelected(ctx, selection{t}); err != nil {
+		if _, err := describeSelected(ctx, p.client.Kafka, selection{t}); err != nil {
 			return err
 		}
 		if p.cmd.Action == group.PauseAction && len(d.Members) > 0 && !hasSubscriber(d, t.Topic) {
@@ -234,14 +236,14 @@ func (p *pauseChange) dropUnpausedTargets(pauses group.Pauses) {
 
 // partitionsToReassign returns the paused partitions that a resume covers, in the topics that have a subscriber.
 func (p *pauseChange) partitionsToReassign(ctx context.Context, d *group.Description) ([]group.Partition, error) {
-	partitions, err := p.kafka.subscribedPartitions(ctx, d)
+	partitions, err := subscribedPartitions(ctx, p.client.Kafka, d)
 	return slices.DeleteFunc(partitions, func(partition group.Partition) bool {
 		return !d.Control.Pauses.Has(partition) || p.leavesOut(partition)
 	}), err
 }
 
 // subscribedPartitions returns the partitions of the topics to which a group's members subscribe.
-func (k *kafkaClient) subscribedPartitions(ctx context.Context, d *group.Description) ([]group.Partition, error) {
+func subscribedPartitions(ctx context.Context, k *remote.Kafka, d *group.Description) ([]group.Partition, error) {
 	topics, err := k.DescribeTopics(ctx, slices.Compact(slices.Sorted(slices.Values(subscribedTopics(d)))))
 	if err != nil {
 		return nil, err
@@ -263,7 +265,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 	action := p.cmd.Action
 	hintAt := time.Now().Add(removalHintAfter)
 	deadline := time.Now().Add(controlWait(p.invocation))
-	state, err := p.kafka.execute(ctx, deadline, p.group, &p.cmd)
+	state, err := p.client.Execute(ctx, deadline, p.group, &p.cmd)
 	if err != nil {
 		return fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
 	}
@@ -299,7 +301,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 		if !nextPoll(ctx) {
 			return fmt.Errorf("interrupted, which does not cancel the %s", action)
 		}
-		next, err := p.poll(ctx, p.kafka)
+		next, err := p.poll(ctx, p.client)
 		if err != nil {
 			return err
 		}
@@ -319,7 +321,9 @@ func (p *pauseChange) run(ctx context.Context) error {
 
 // awaitMembers waits until it is known what a command that has taken effect has done to the members, or until the
 // deadline. It returns the latest state.
-func (p *pauseChange) awaitMembers(ctx context.Context, state *group.Description, deadline time.Time) *group.Description {
+func (p *pauseChange) awaitMembers(
+	ctx context.Context, state *group.Description, deadline time.Time,
+) *group.Description {
 	rejoinBy := time.Now().Add(rejoinGrace)
 	for time.Now().Before(deadline) {
 		isLetIn := p.keptOut && !state.Control.KeepsOut
@@ -334,7 +338,7 @@ func (p *pauseChange) awaitMembers(ctx context.Context, state *group.Description
 		if !nextPoll(ctx) {
 			break
 		}
-		next, err := p.poll(ctx, p.kafka)
+		next, err := p.poll(ctx, p.client)
 		if err != nil {
 			break
 		}

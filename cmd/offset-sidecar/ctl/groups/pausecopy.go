@@ -19,7 +19,7 @@ func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *
 
 	for p.isBeingCopied(state) && nextPoll(ctx) {
 		// After a lasting error, the last state shows what is missing.
-		if next, _ := p.poll(ctx, p.kafka); next != nil {
+		if next, _ := p.poll(ctx, p.client); next != nil {
 			state = next
 		}
 	}
@@ -55,7 +55,7 @@ func (p *pauseChange) copyError(ctx context.Context, d *group.Description) error
 
 	err := fmt.Errorf("the %s is in force, but stored only in the sidecars, and is lost if they all lose their disks: %s",
 		p.cmd.Action, problem)
-	if server, _ := p.kafka.identify(ctx, p.group); server != nil && server.isUnmirrored() {
+	if server, _ := p.client.Identify(ctx, p.group); server != nil && server.IsUnmirrored() {
 		fmt.Fprintln(p.invocation.Stderr, "warning:", err)
 		return nil
 	}

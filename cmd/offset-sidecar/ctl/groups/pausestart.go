@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -59,7 +60,7 @@ func (p *pauseChange) planStarts(ctx context.Context, d *group.Description) {
 
 	partitions := p.consumedWithoutOffset(ctx, d)
 	p.printHolds(d, pausedWithoutOffset(d, partitions))
-	p.uncommitted = p.kafka.measureLogs(ctx, slices.DeleteFunc(partitions, d.Control.Pauses.Has))
+	p.uncommitted = measureLogs(ctx, p.client.Kafka, slices.DeleteFunc(partitions, d.Control.Pauses.Has))
 	hasCommitted := len(committedIn(d)) > 0
 
 	for i := range p.uncommitted {
@@ -83,8 +84,8 @@ func (p *pauseChange) checkStarts(ctx context.Context) {
 	if len(p.cmd.Starts) == 0 {
 		return
 	}
-	_, err := p.kafka.validate(ctx, p.group, &p.cmd)
-	if !isRefusal(err) {
+	_, err := p.client.Validate(ctx, p.group, &p.cmd)
+	if !sidecars.IsRefusal(err) {
 		return
 	}
 
@@ -102,7 +103,7 @@ func (p *pauseChange) consumedWithoutOffset(ctx context.Context, d *group.Descri
 	defer cancel()
 
 	// Without the topics' metadata, the assignments have to do.
-	partitions, _ := p.kafka.subscribedPartitions(ctx, d)
+	partitions, _ := subscribedPartitions(ctx, p.client.Kafka, d)
 	for _, m := range d.Members {
 		for _, t := range m.Partitions {
 			for _, index := range t.Partitions {
@@ -137,7 +138,7 @@ func committedIn(d *group.Description) map[group.Partition]int64 {
 }
 
 // measureLogs looks up the start and the end of sorted partitions.
-func (k *kafkaClient) measureLogs(ctx context.Context, partitions []group.Partition) []uncommitted {
+func measureLogs(ctx context.Context, k *remote.Kafka, partitions []group.Partition) []uncommitted {
 	var logs []uncommitted
 	var topics []string
 	for _, partition := range partitions {
@@ -189,7 +190,7 @@ func (p *pauseChange) applyStartRules(ctx context.Context) {
 	}
 
 	// After an error, the command continues as it does without a rule.
-	_, _ = p.kafka.Raw.Request(ctx, req)
+	_, _ = p.client.Kafka.Raw.Request(ctx, req)
 }
 
 // printPlannedStarts prints what the pause would do about the partitions without an offset.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -99,13 +100,13 @@ func groupsPeek(c *subcommand.Invocation) error {
 		return err
 	}
 
-	ctx, kafka, done, err := connectGroups(c)
+	ctx, client, done, err := connect(c, sidecars.AdminIfReachable)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	result, err := kafka.selectPartitions(ctx, c, id, targets)
+	result, err := selectPartitions(ctx, c, client, id, targets)
 	if err != nil {
 		return err
 	}
@@ -119,12 +120,13 @@ func groupsPeek(c *subcommand.Invocation) error {
 	onThrottle := func(time.Duration) { announce() }
 
 	if c.IsSet("value-file") {
-		kafka.readPartitions(ctx, result.Partitions, peek.Query{Count: 1, KeepRaw: true, OnThrottle: onThrottle})
+		readPartitions(ctx, client.Kafka, result.Partitions, peek.Query{Count: 1, KeepRaw: true, OnThrottle: onThrottle})
 		return writeValueFile(c, result.Partitions[0])
 	}
 
 	isJSON := output == "json"
-	kafka.readPartitions(ctx, result.Partitions, peek.Query{Count: c.Int("count"), KeepRaw: isJSON, OnThrottle: onThrottle})
+	query := peek.Query{Count: c.Int("count"), KeepRaw: isJSON, OnThrottle: onThrottle}
+	readPartitions(ctx, client.Kafka, result.Partitions, query)
 	if isJSON {
 		result.addFullRecords()
 	}
@@ -173,7 +175,7 @@ func (r *peekResult) err() error {
 }
 
 // readPartitions runs a query from each partition's wanted offset.
-func (k *kafkaClient) readPartitions(ctx context.Context, all []*peekedPartition, query peek.Query) {
+func readPartitions(ctx context.Context, k *remote.Kafka, all []*peekedPartition, query peek.Query) {
 	for batch := range slices.Chunk(all, peekConcurrency) {
 		var reading sync.WaitGroup
 		for _, p := range batch {
@@ -184,7 +186,7 @@ func (k *kafkaClient) readPartitions(ctx context.Context, all []*peekedPartition
 }
 
 // read sets Page and Error. After an error, the page has the records that were read until then.
-func (p *peekedPartition) read(ctx context.Context, k *kafkaClient, query peek.Query) {
+func (p *peekedPartition) read(ctx context.Context, k *remote.Kafka, query peek.Query) {
 	query.Topic = p.Topic
 	query.Partition = p.Partition
 	query.Offset = p.wanted

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -21,17 +22,17 @@ import (
 const maxPeekPartitions = 10
 
 // selectPartitions returns the partitions that 'groups peek' reads, without their records.
-func (k *kafkaClient) selectPartitions(
-	ctx context.Context, c *subcommand.Invocation, id string, targets selection,
+func selectPartitions(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, id string, targets selection,
 ) (*peekResult, error) {
-	committed, err := k.CommittedOffsets(ctx, id)
+	committed, err := client.Kafka.CommittedOffsets(ctx, id)
 	if err != nil {
 		return nil, err
 	}
 
 	// The group may not exist. With --topic, there are records to show all the same.
 	if len(committed.Sorted()) == 0 {
-		if _, err := k.findGroup(ctx, id); err != nil {
+		if _, err := findGroup(ctx, client.Kafka, id); err != nil {
 			if len(targets) == 0 {
 				return nil, err
 			}
@@ -39,16 +40,16 @@ func (k *kafkaClient) selectPartitions(
 		}
 	}
 
-	r := k.optionalReport(ctx, c, id)
+	r := client.OptionalReport(ctx, id)
 	names := topicsToPeek(targets, committed, r)
 	if len(names) == 0 {
 		return nil, fmt.Errorf("group %s has no committed offsets; name its topic with --topic", phrase.Group(id))
 	}
-	topics, err := k.DescribeTopics(ctx, names)
+	topics, err := client.Kafka.DescribeTopics(ctx, names)
 	if err != nil {
 		return nil, err
 	}
-	if err := k.checkExist(ctx, targets, topics); err != nil {
+	if err := checkExist(ctx, client.Kafka, targets, topics); err != nil {
 		return nil, err
 	}
 
@@ -71,7 +72,7 @@ func (k *kafkaClient) selectPartitions(
 	}
 
 	if len(targets) == 0 && !c.Bool("all-topics") {
-		err = k.keepSuspects(ctx, result)
+		err = keepSuspects(ctx, client.Kafka, result)
 	}
 	return result, err
 }
@@ -125,14 +126,14 @@ func (p *peekedPartition) isStuckAt(stuck lag.Stuck) bool {
 }
 
 // keepSuspects keeps the lagging partitions that have a Status, or else all that lag. Those stuck longest come first.
-func (k *kafkaClient) keepSuspects(ctx context.Context, result *peekResult) error {
+func keepSuspects(ctx context.Context, k *remote.Kafka, result *peekResult) error {
 	if len(result.Partitions) == 0 {
 		return fmt.Errorf("none of the topics of group %s can be read", phrase.Group(result.Group))
 	}
 	slices.SortStableFunc(result.Partitions, func(a, b *peekedPartition) int {
 		return cmp.Compare(b.stuckFor, a.stuckFor)
 	})
-	lagging, caughtUp, err := k.splitByLag(ctx, result.Partitions)
+	lagging, caughtUp, err := splitByLag(ctx, k, result.Partitions)
 	if err != nil {
 		return err
 	}
@@ -159,8 +160,8 @@ func (k *kafkaClient) keepSuspects(ctx context.Context, result *peekResult) erro
 }
 
 // splitByLag separates the partitions that may have records to read from the others, and keeps their order.
-func (k *kafkaClient) splitByLag(
-	ctx context.Context, all []*peekedPartition,
+func splitByLag(
+	ctx context.Context, k *remote.Kafka, all []*peekedPartition,
 ) (lagging, caughtUp []*peekedPartition, err error) {
 	var partitions selection
 	for _, p := range all {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -20,7 +21,7 @@ const (
 
 // previewSkipped prints the first records that the changes of 'groups seek' or 'groups undo' skip, if it can read them.
 // It does so only in a dry run, which keeps record contents out of the logs of scripts.
-func (k *kafkaClient) previewSkipped(ctx context.Context, c *subcommand.Invocation, changes []change) {
+func previewSkipped(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, changes []change) {
 	if !c.IsSet("to") || c.Bool("execute") {
 		return
 	}
@@ -33,13 +34,13 @@ func (k *kafkaClient) previewSkipped(ctx context.Context, c *subcommand.Invocati
 		page := peek.Page{Topic: skip.Topic, Partition: skip.Partition}
 		shown = append(shown, &peekedPartition{Page: page, wanted: skip.oldOffset})
 	}
-	k.readPartitions(ctx, shown, peek.Query{Count: previewRecords})
+	readPartitions(ctx, k, shown, peek.Query{Count: previewRecords})
 	for i, p := range shown {
 		printFirstSkipped(c, forward[i], p)
 	}
 
 	if len(forward) == 1 && forward[0].Offset > forward[0].oldOffset+1 {
-		k.previewLast(ctx, c, forward[0])
+		previewLast(ctx, c, k, forward[0])
 	}
 	if more := len(forward) - len(shown); more > 0 {
 		phrase.Fprintf(c.Stdout, "This also skips records in %s.\n\n", phrase.Quantity(more, "other partition"))
@@ -66,7 +67,7 @@ func printFirstSkipped(c *subcommand.Invocation, skip change, p *peekedPartition
 
 // previewLast prints the last of several records that a change skips. An operator who skips a bad record expects it
 // there.
-func (k *kafkaClient) previewLast(ctx context.Context, c *subcommand.Invocation, skip change) {
+func previewLast(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, skip change) {
 	query := peek.Query{Topic: skip.Topic, Partition: skip.Partition, Offset: skip.Offset - 1, Count: 1}
 	page, _ := peek.Read(ctx, k.Raw, query)
 

@@ -5,22 +5,30 @@ import (
 	"errors"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 )
 
-const memberPollInterval = 250 * time.Millisecond
+// The sidecars execute a live seek, a pause or a resume on their own. The CLI sends the command, and then only watches.
+
+const (
+	defaultControlWait = 2 * time.Minute
+	memberPollInterval = 250 * time.Millisecond
+)
+
+// controlWait returns how long to wait for the members to follow a command.
+func controlWait(c *subcommand.Invocation) time.Duration {
+	if c.IsSet("wait") {
+		return c.Duration("wait")
+	}
+	return defaultControlWait
+}
 
 // nextPoll sleeps until the next poll is due. It reports false if the command was interrupted.
-func nextPoll(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(memberPollInterval):
-		return true
-	}
-}
+func nextPoll(ctx context.Context) bool { return sleep.For(ctx, memberPollInterval) }
 
 // progress prints the state of a command as it changes.
 type progress struct {
@@ -51,10 +59,10 @@ func (p *progress) announceBlockers(d *group.Description) {
 }
 
 // poll returns the group's state. It returns neither a state nor an error if the next poll may succeed.
-func (p *progress) poll(ctx context.Context, k *kafkaClient) (*group.Description, error) {
-	d, err := k.groupState(ctx, p.group)
+func (p *progress) poll(ctx context.Context, client *sidecars.Client) (*group.Description, error) {
+	d, err := client.State(ctx, p.group)
 	switch {
-	case isRefusal(err):
+	case sidecars.IsRefusal(err):
 		return nil, errors.New("the sidecars no longer have the group: it was deleted, migrated or lost")
 	case err != nil && ctx.Err() == nil:
 		p.announce("error", err.Error()+"; retrying")

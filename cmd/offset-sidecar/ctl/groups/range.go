@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -67,7 +68,7 @@ type rangeQuery struct {
 	historyQuery
 	window
 	invocation *subcommand.Invocation
-	kafka      *kafkaClient
+	client     *sidecars.Client
 }
 
 // rangeResult is what a rangeQuery has found.
@@ -107,13 +108,13 @@ func groupsRange(c *subcommand.Invocation) error {
 		return err
 	}
 
-	ctx, kafka, done, err := connectGroups(c)
+	ctx, client, done, err := connect(c, sidecars.AdminIfConfigured)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	q := &rangeQuery{historyQuery: selected, window: period, invocation: c, kafka: kafka}
+	q := &rangeQuery{historyQuery: selected, window: period, invocation: c, client: client}
 	find, verb := q.findWritten, "written"
 	if c.Bool("processed") {
 		find, verb = q.findProcessed, "processed"
@@ -156,7 +157,7 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 		phrase.Fprintf(c.Stderr, "The file has no ranges: Kafka has no records that were %s.\n", note)
 	} else {
 		phrase.Fprintf(c.Stderr, "The file has %s, %s.\n", describeRanges(file.Ranges), note)
-		q.kafka.printBackfillCommand(ctx, c, c.Stderr, "FILE")
+		printBackfillCommand(ctx, c, q.client, c.Stderr, "FILE")
 	}
 
 	if len(result.lost) > 0 {
@@ -179,7 +180,7 @@ func (q *rangeQuery) eachLog(
 	var names []string
 	for _, topic := range topics.Sorted() {
 		if describeFailed(topic) {
-			return q.kafka.WrapErr("describing topic "+topic.Topic, topic.Err)
+			return q.client.Kafka.WrapErr("describing topic "+topic.Topic, topic.Err)
 		}
 		if isMissingTopic(topic) || topic.Topic == group.OffsetsTopic {
 			continue

@@ -8,19 +8,20 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// productionClient returns a reader of the command's group, which shares k's connection.
-func (k *kafkaClient) productionClient(ctx context.Context, c *subcommand.Invocation) *production.Client {
-	client := &production.Client{Kafka: k.Kafka, Group: c.Args[0], MayBeSidecar: !k.isKnownBroker(ctx) && !k.predatesControl(ctx)}
+// productionClient returns a reader of the command's group, which shares the connection.
+func productionClient(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client) *production.Client {
+	var address []string
 	for _, name := range []string{"config", "admin", "bootstrap", "command-config"} {
 		if c.IsSet(name) {
-			client.Address = append(client.Address, "--"+name, c.String(name))
+			address = append(address, "--"+name, c.String(name))
 		}
 	}
-	return client
+	return production.Through(ctx, client, c.Args[0], address)
 }
 
 // groupsBacklog implements 'groups range --backlog'.
@@ -30,13 +31,13 @@ func groupsBacklog(c *subcommand.Invocation, selected selection) error {
 			return c.UsageError("--backlog contradicts --" + name + "; remove one of them")
 		}
 	}
-	ctx, kafka, done, err := connectGroups(c)
+	ctx, client, done, err := connect(c, sidecars.AdminIfConfigured)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	ranges, err := awaitBacklog(ctx, c, kafka.productionClient(ctx, c), selected)
+	ranges, err := awaitBacklog(ctx, c, productionClient(ctx, c, client), selected)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
@@ -108,32 +109,32 @@ func (h *windowHistory) of(p group.Partition) *consumption {
 // readWindowHistory reads the group's commits from the window's start on.
 func (q *rangeQuery) readWindowHistory(ctx context.Context) (*windowHistory, error) {
 	// The members are read first, so that the history has the last commit of one that leaves meanwhile.
-	listed, isConclusive, err := q.kafka.FindGroups(ctx, q.group)
+	listed, isConclusive, err := q.client.Kafka.FindGroups(ctx, q.group)
 	if err != nil {
 		return nil, err
 	}
-	current, err := q.kafka.readCurrentGroup(ctx, q.group, listed, isConclusive)
+	current, err := readCurrentGroup(ctx, q.client.Kafka, q.group, listed, isConclusive)
 	if err != nil {
 		return nil, err
 	}
-	plan, err := q.kafka.planUndo(ctx, q.invocation, &q.historyQuery, q.from)
+	plan, err := planUndo(ctx, q.invocation, q.client, &q.historyQuery, q.from)
 	if err != nil {
 		return nil, err
 	}
 	if plan.local == nil && len(plan.offsets) == 0 && len(q.topics) == 0 {
-		return nil, q.kafka.noKafkaHistoryError(ctx, q.group)
+		return nil, noKafkaHistoryError(ctx, q.client.Kafka, q.group)
 	}
 
 	h := &windowHistory{start: plan, partitions: map[group.Partition]*consumption{}, hasMembers: current.hasMembers()}
-	h.gaps = plan.gapsUntil(q.to, q.kafka.server.Mode)
+	h.gaps = plan.gapsUntil(q.to, plan.server.Mode)
 	usesKafka := q.source != sourceSidecars && !plan.isPrivate
 	if usesKafka && len(h.gaps) > 0 && plan.kafka.Commits == nil {
-		plan.kafkaErr = q.kafka.addKafkaHistory(ctx, q.invocation, &q.historyQuery, plan)
+		plan.kafkaErr = addKafkaHistory(ctx, q.invocation, q.client, &q.historyQuery, plan)
 	}
 
 	// The sidecars' later commits come last, because they are compared with the offsets of both histories.
-	sidecars := h.newFeed(q.to, 0)
-	afterWindow := h.addSidecars(sidecars, q.window)
+	feed := h.newFeed(q.to, 0)
+	afterWindow := h.addSidecars(feed, q.window)
 	if usesKafka && plan.kafkaErr == nil {
 		plan.kafkaErr = q.addKafkaCommits(ctx, h, q.copyDelay(plan, current.members))
 	}
@@ -142,7 +143,7 @@ func (q *rangeQuery) readWindowHistory(ctx context.Context) (*windowHistory, err
 		return nil, plan.kafkaErr
 	}
 	for _, commit := range afterWindow {
-		sidecars.add(commit)
+		feed.add(commit)
 	}
 	for _, p := range plan.currentPartitions(&q.historyQuery) {
 		h.of(p).furthest = max(h.of(p).furthest, offsetIn(plan.current, p.Topic, p.Index))
@@ -177,7 +178,7 @@ func (h *windowHistory) addSidecars(feed *commitFeed, w window) (later []group.C
 // addKafkaCommits adds Kafka's commits after the window's start, and closes the gaps that they fill.
 func (q *rangeQuery) addKafkaCommits(ctx context.Context, h *windowHistory, delay time.Duration) error {
 	feed := h.newFeed(q.to, delay)
-	err := q.kafka.readKafkaHistory(ctx, q.invocation, &q.historyQuery, h.start.local, func(log *offsetslog.Log) error {
+	err := readKafkaHistory(ctx, q.invocation, q.client, &q.historyQuery, h.start.local, func(log *offsetslog.Log) error {
 		return log.EachAfter(ctx, q.from, func(commit group.Commit) {
 			if q.selects(commit.TopicPartition()) {
 				feed.add(commit)
@@ -199,12 +200,12 @@ func (q *rangeQuery) addKafkaCommits(ctx context.Context, h *windowHistory, dela
 
 // copyDelay returns how much later than the consumer's request Kafka may have received a commit.
 func (q *rangeQuery) copyDelay(plan *undoPlan, members []remote.Member) time.Duration {
-	ignoresSidecars := q.source == sourceKafka && q.kafka.server.kind != plainBroker
+	ignoresSidecars := q.source == sourceKafka && plan.server.Kind != sidecars.Broker
 	isMirrored := plan.local != nil || ignoresSidecars || len(remote.ClaimingClusters(members)) > 0
 	if !isMirrored {
 		return 0
 	}
-	configured, _ := time.ParseDuration(q.kafka.server.MirrorEvery)
+	configured, _ := time.ParseDuration(plan.server.MirrorEvery)
 	return max(configured, maxCopyDelay) + clockSkew
 }
 

@@ -30,7 +30,7 @@ const writtenHint = "--written selects records by their timestamps, and needs no
 // findProcessed implements --processed.
 func (q *rangeQuery) findProcessed(ctx context.Context) (*rangeResult, error) {
 	if len(q.topics) > 0 {
-		if _, err := q.kafka.describeSelected(ctx, q.topics); err != nil {
+		if _, err := describeSelected(ctx, q.client.Kafka, q.topics); err != nil {
 			return nil, err
 		}
 	}
@@ -66,7 +66,7 @@ func (q *rangeQuery) readProcessed(ctx context.Context) (*rangeResult, error) {
 	for _, p := range partitions {
 		used.add(p.Topic, p.Index)
 	}
-	topics, err := q.kafka.DescribeTopics(ctx, used.topics())
+	topics, err := q.client.Kafka.DescribeTopics(ctx, used.topics())
 	if err != nil {
 		return nil, err
 	}
@@ -130,13 +130,13 @@ func (q *rangeQuery) processedIn(
 // whether the group had processed them.
 func (q *rangeQuery) checkUncommitted(ctx context.Context, log *windowLog, stop int64, result *rangeResult) {
 	// After an error, the part that was found is still a lower bound.
-	written, _ := q.kafka.searchWindow(ctx, log, q.window, log.end)
+	written, _ := searchWindow(ctx, q.client.Kafka, log, q.window, log.end)
 	if written.stop <= stop {
 		return
 	}
 
 	query := peek.Query{Topic: log.Topic, Partition: log.Index, Offset: stop, Count: 1, SkipAborted: true}
-	page, err := q.kafka.readPage(ctx, query)
+	page, err := readPage(ctx, q.client.Kafka, query)
 	hasOnlyMarkers := err == nil && (len(page.Records) == 0 || page.Records[0].Offset >= written.stop)
 	if !hasOnlyMarkers {
 		beyond := rangefile.Range{Topic: log.Topic, Partition: log.Index, Start: stop, Stop: written.stop}
@@ -173,7 +173,7 @@ func (q *rangeQuery) readableUntil(
 	ctx context.Context, log *windowLog, seen *consumption, limit int64, result *rangeResult,
 ) int64 {
 	// A group that is behind processes records from before the window too.
-	existing, err := q.kafka.searchWindow(ctx, log, window{to: q.to.Add(clockSkew)}, limit)
+	existing, err := searchWindow(ctx, q.client.Kafka, log, window{to: q.to.Add(clockSkew)}, limit)
 	if err != nil && limit == log.end {
 		result.warnings.addPartition(q.positionOf(log.Partition), "%s: %v", searchStoppedWarning, err)
 	}

@@ -41,7 +41,7 @@ func (q *rangeQuery) listWindowLogs(
 	timestamps := []int64{remote.LogStart, remote.LogEnd, max(0, q.from.UnixMilli()), max(0, q.to.UnixMilli()+1)}
 	var lookups []remote.OffsetLookup
 	for _, timestamp := range timestamps {
-		lookup, err := q.kafka.ListOffsets(ctx, timestamp, topics...)
+		lookup, err := q.client.Kafka.ListOffsets(ctx, timestamp, topics...)
 		if err != nil {
 			return nil, err
 		}
@@ -74,7 +74,7 @@ func (q *rangeQuery) findWritten(ctx context.Context) (*rangeResult, error) {
 			result.warnings.addPartition(at, "Kafka has deleted all records before the window, and possibly some in it")
 		}
 
-		found, err := q.kafka.searchWindow(ctx, log, q.window, log.end)
+		found, err := searchWindow(ctx, q.client.Kafka, log, q.window, log.end)
 		if err != nil {
 			result.warnings.addPartition(at, "%s: %v", searchStoppedWarning, err)
 			found.stop = log.end
@@ -91,7 +91,7 @@ func (q *rangeQuery) checkStart(ctx context.Context, log *windowLog, start int64
 	query := peek.Query{Topic: log.Topic, Partition: log.Index, Offset: start, Count: latePageRecords}
 
 	// A page that cannot be read shows nothing, and the range is still complete.
-	page, _ := q.kafka.readPage(ctx, query)
+	page, _ := readPage(ctx, q.client.Kafka, query)
 	if mostlyBefore(page.Records, q.from) {
 		result.warnings.addPartition(q.positionOf(log.Partition), "the range starts too early, at offset %d: "+
 			"that record's timestamp is ahead of those that follow it, so most of them are older than the window", start)
@@ -101,13 +101,13 @@ func (q *rangeQuery) checkStart(ctx context.Context, log *windowLog, start int64
 // writtenTopics describes the topics of --topic, or else those in which the group has an offset.
 func (q *rangeQuery) writtenTopics(ctx context.Context) (kadm.TopicDetails, error) {
 	if len(q.topics) > 0 {
-		return q.kafka.describeSelected(ctx, q.topics)
+		return describeSelected(ctx, q.client.Kafka, q.topics)
 	}
-	committed, err := q.kafka.offsetsOfExistingGroup(ctx, q.group)
+	committed, err := offsetsOfExistingGroup(ctx, q.client.Kafka, q.group)
 	if err != nil || len(committed) == 0 {
 		return nil, err
 	}
-	return q.kafka.DescribeTopics(ctx, topicsOf(positionsOf(q.group, committed)))
+	return q.client.Kafka.DescribeTopics(ctx, topicsOf(positionsOf(q.group, committed)))
 }
 
 // offsetSpan is the offsets from start up to, but not including, stop.
@@ -115,7 +115,7 @@ type offsetSpan struct{ start, stop int64 }
 
 // searchWindow returns the offsets from the first record with a timestamp in w to the last, up to limit. w must not end
 // before the log's window. With an error, the result is how far the search has come.
-func (k *kafkaClient) searchWindow(ctx context.Context, log *windowLog, w window, limit int64) (offsetSpan, error) {
+func searchWindow(ctx context.Context, k *remote.Kafka, log *windowLog, w window, limit int64) (offsetSpan, error) {
 	found := offsetSpan{start: log.firstInside, stop: min(log.firstAfter, limit)}
 	next := log.firstAfter
 	var isMostlyLater bool
@@ -124,7 +124,7 @@ func (k *kafkaClient) searchWindow(ctx context.Context, log *windowLog, w window
 			return found, nil
 		}
 		count := int(min(latePageRecords, limit-next))
-		page, err := k.readPage(ctx, peek.Query{Topic: log.Topic, Partition: log.Index, Offset: next, Count: count})
+		page, err := readPage(ctx, k, peek.Query{Topic: log.Topic, Partition: log.Index, Offset: next, Count: count})
 
 		for _, r := range page.Records {
 			if r.Offset < limit && w.includes(r.Time) {
@@ -171,7 +171,7 @@ func mostlyBefore(records []peek.Record, t time.Time) bool {
 	return older > len(records)/2
 }
 
-func (k *kafkaClient) readPage(ctx context.Context, query peek.Query) (*peek.Page, error) {
+func readPage(ctx context.Context, k *remote.Kafka, query peek.Query) (*peek.Page, error) {
 	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
 	defer cancel()
 	return peek.Read(ctx, k.Raw, query)

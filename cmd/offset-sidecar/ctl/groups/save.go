@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -44,16 +45,16 @@ func checkSaveFlag(c *subcommand.Invocation, id string) error {
 
 // refuseUncommitted fails if --all-topics would leave out a partition that the group reads. A consumer that starts at the
 // newest record would skip its backlog, and no file would have that.
-func (k *kafkaClient) refuseUncommitted(ctx context.Context, c *subcommand.Invocation) error {
+func refuseUncommitted(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client) error {
 	if !c.IsSet("save") || !c.Bool("all-topics") {
 		return nil
 	}
-	client := k.productionClient(ctx, c)
-	state, err := client.Read(ctx)
+	reader := productionClient(ctx, c, client)
+	state, err := reader.Read(ctx)
 	if err != nil {
 		return err
 	}
-	lacking, err := client.Uncommitted(ctx, state)
+	lacking, err := reader.Uncommitted(ctx, state)
 	if err != nil || len(lacking) == 0 {
 		return err
 	}
@@ -64,7 +65,7 @@ func (k *kafkaClient) refuseUncommitted(ctx context.Context, c *subcommand.Invoc
 	}
 	return fmt.Errorf("--save: group %s has no offset in %s, which --all-topics would neither move nor save. To save "+
 		"those from their oldest records, replace --all-topics with --topic %s. No offset was changed",
-		phrase.Group(client.Group), production.ListPartitions(lacking), strings.Join(topics.topics(), " --topic "))
+		phrase.Group(reader.Group), production.ListPartitions(lacking), strings.Join(topics.topics(), " --topic "))
 }
 
 // savedSkips is the file of 'groups seek --save'. It is on disk before any offset changes, and is only ever widened, so
@@ -81,7 +82,7 @@ type savedSkips struct {
 }
 
 // saveSkips saves what the changes are going to skip. In a dry run, it only prints what it would save.
-func (k *kafkaClient) saveSkips(ctx context.Context, c *subcommand.Invocation, changes []change) (*savedSkips, error) {
+func saveSkips(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, changes []change) (*savedSkips, error) {
 	if !c.IsSet("save") {
 		return nil, nil
 	}
@@ -141,11 +142,11 @@ func refuseFinished(path string, added rangefile.File) error {
 }
 
 // warnOfCompaction warns of the topics whose backfill would be refused. A login that cannot see that gets no warning.
-func (s *savedSkips) warnOfCompaction(ctx context.Context, k *kafkaClient, ranges rangefile.Ranges) {
+func (s *savedSkips) warnOfCompaction(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) {
 	if ranges.Count() == 0 {
 		return
 	}
-	cleanups, _ := preflight.ReadCleanups(ctx, k.Kafka, ranges.Topics())
+	cleanups, _ := preflight.ReadCleanups(ctx, k, ranges.Topics())
 	for _, topic := range ranges.Topics() {
 		if cleanups[topic].IsCompacted {
 			phrase.Fprintf(s.invocation.Stderr, "warning: --save: topic %s is compacted, so a backfill of this file needs "+
@@ -170,7 +171,7 @@ func isInContainer(c *subcommand.Invocation) bool {
 }
 
 // readLogs fills in logs, and warns where a range cannot start at the committed offset.
-func (s *savedSkips) readLogs(ctx context.Context, k *kafkaClient, changes []change) error {
+func (s *savedSkips) readLogs(ctx context.Context, k *remote.Kafka, changes []change) error {
 	if len(changes) == 0 {
 		return nil
 	}
@@ -242,7 +243,7 @@ func (s *savedSkips) widen(done []change) error {
 }
 
 // printNextStep prints how to process the file.
-func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
+func (s *savedSkips) printNextStep(ctx context.Context, client *sidecars.Client) {
 	if s == nil || s.file.Ranges.Count() == 0 {
 		return
 	}
@@ -256,6 +257,6 @@ func (s *savedSkips) printNextStep(ctx context.Context, k *kafkaClient) {
 	}
 
 	if hasMore := s.warnOfBadRecord(); hasMore {
-		k.printBackfillCommand(ctx, c, c.Stdout, c.String("save"))
+		printBackfillCommand(ctx, c, client, c.Stdout, c.String("save"))
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
@@ -46,11 +47,11 @@ func groupsSeek(c *subcommand.Invocation) error {
 			phrase.Group(c.Args[0]), phrase.TimeArg(target.at))
 	}
 
-	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
-		if err := kafka.refuseUncommitted(ctx, c); err != nil {
+	positions := func(ctx context.Context, client *sidecars.Client, skips *skipped) ([]position, error) {
+		if err := refuseUncommitted(ctx, c, client); err != nil {
 			return nil, err
 		}
-		wanted, err := kafka.seekPositions(ctx, c.Args[0], selected, target, skips)
+		wanted, err := seekPositions(ctx, client.Kafka, c.Args[0], selected, target, skips)
 		skipsAhead := target.kind == byDistance && target.offset > 0
 		if skipsAhead && len(wanted) > 1 {
 			phrase.Fprintf(c.Stderr, "warning: --to %s skips records in each of %d partitions; "+
@@ -58,23 +59,23 @@ func groupsSeek(c *subcommand.Invocation) error {
 		}
 		return wanted, err
 	}
-	return resetGroup(c, c.Args[0], fromTarget, positions)
+	return resetGroup(c, c.Args[0], fromSeek, positions)
 }
 
 // seekPositions returns the target's position in each selected partition. An empty selection means --all-topics.
-func (k *kafkaClient) seekPositions(
-	ctx context.Context, id string, selected selection, target seekTarget, skips *skipped,
+func seekPositions(
+	ctx context.Context, k *remote.Kafka, id string, selected selection, target seekTarget, skips *skipped,
 ) (wanted []position, err error) {
 	// A distance and --all-topics depend on the group's offsets. Any other seek can also create a group.
 	var committed kadm.OffsetResponses
 	if target.kind == byDistance || len(selected) == 0 {
-		committed, err = k.offsetsOfExistingGroup(ctx, id)
+		committed, err = offsetsOfExistingGroup(ctx, k, id)
 		if err != nil {
 			return nil, err
 		}
 	}
 
-	partitions, err := k.partitionsToSeek(ctx, selected, committed)
+	partitions, err := partitionsToSeek(ctx, k, selected, committed)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +83,7 @@ func (k *kafkaClient) seekPositions(
 		return nil, fmt.Errorf("group %s has no committed offsets; name its topics with --topic", phrase.Group(id))
 	}
 
-	offsetOf, err := k.resolveTarget(ctx, target, partitions.topics(), committed)
+	offsetOf, err := resolveTarget(ctx, k, target, partitions.topics(), committed)
 	if err != nil {
 		return nil, err
 	}
@@ -99,17 +100,17 @@ func (k *kafkaClient) seekPositions(
 }
 
 // offsetsOfExistingGroup is like CommittedOffsets, but fails for an unknown group, which only seems to have no offsets.
-func (k *kafkaClient) offsetsOfExistingGroup(ctx context.Context, id string) (kadm.OffsetResponses, error) {
+func offsetsOfExistingGroup(ctx context.Context, k *remote.Kafka, id string) (kadm.OffsetResponses, error) {
 	committed, err := k.CommittedOffsets(ctx, id)
 	if err == nil && len(committed) == 0 {
-		_, err = k.findGroup(ctx, id)
+		_, err = findGroup(ctx, k, id)
 	}
 	return committed, err
 }
 
 // resolveTarget returns a function that finds the target's offset in a partition of the topics.
-func (k *kafkaClient) resolveTarget(
-	ctx context.Context, target seekTarget, topics []string, committed kadm.OffsetResponses,
+func resolveTarget(
+	ctx context.Context, k *remote.Kafka, target seekTarget, topics []string, committed kadm.OffsetResponses,
 ) (remote.OffsetLookup, error) {
 	switch target.kind {
 	case toOffset:
@@ -133,8 +134,8 @@ func (k *kafkaClient) resolveTarget(
 
 // partitionsToSeek lists each selected partition once, or fails if one does not exist. As in kafka-consumer-groups,
 // --all-topics selects the partitions that have a committed offset.
-func (k *kafkaClient) partitionsToSeek(
-	ctx context.Context, selected selection, committed kadm.OffsetResponses,
+func partitionsToSeek(
+	ctx context.Context, k *remote.Kafka, selected selection, committed kadm.OffsetResponses,
 ) (partitions selection, err error) {
 	if len(selected) == 0 {
 		for _, o := range committed.Sorted() {
@@ -143,7 +144,7 @@ func (k *kafkaClient) partitionsToSeek(
 		return partitions, nil
 	}
 
-	topics, err := k.describeSelected(ctx, selected)
+	topics, err := describeSelected(ctx, k, selected)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -84,7 +85,7 @@ func (s *liveSeek) judgeUnsubscribed(p *partitionSeek, grace time.Duration) {
 
 // judgeByLogEnd ends a seek whose offset has been fetched, if the log has nothing to read there. The consumer then has
 // nothing to commit, so the seek would never reach its last phase.
-func (p *partitionSeek) judgeByLogEnd(ctx context.Context, kafka *kafkaClient, end int64) {
+func (p *partitionSeek) judgeByLogEnd(ctx context.Context, k *remote.Kafka, end int64) {
 	if p.Offset > end {
 		p.fail(deletedFailure)
 		return
@@ -96,7 +97,7 @@ func (p *partitionSeek) judgeByLogEnd(ctx context.Context, kafka *kafkaClient, e
 	}
 
 	// Records are fetched again only if the log has changed.
-	if end != p.checkedEnd && kafka.isTailEmpty(ctx, p.Target, end) {
+	if end != p.checkedEnd && isTailEmpty(ctx, k, p.Target, end) {
 		p.succeed("fetched; nothing to read yet")
 	}
 	p.checkedEnd = end

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -30,30 +31,30 @@ func isRecreated(oldID []byte, currentID kadm.TopicID) bool {
 }
 
 // describeSelected describes the topics that --topic names. It fails unless every named topic and partition exists.
-func (k *kafkaClient) describeSelected(ctx context.Context, targets selection) (kadm.TopicDetails, error) {
+func describeSelected(ctx context.Context, k *remote.Kafka, targets selection) (kadm.TopicDetails, error) {
 	topics, err := k.DescribeTopics(ctx, targets.topics())
 	if err != nil {
 		return nil, err
 	}
-	return topics, k.checkExist(ctx, targets, topics)
+	return topics, checkExist(ctx, k, targets, topics)
 }
 
 // checkExist returns an error if the topic or partition of a --topic does not exist, or could not be described.
-func (k *kafkaClient) checkExist(ctx context.Context, targets selection, topics kadm.TopicDetails) error {
+func checkExist(ctx context.Context, k *remote.Kafka, targets selection, topics kadm.TopicDetails) error {
 	for _, target := range targets {
 		topic := topics[target.Topic]
 		if describeFailed(topic) {
 			return k.WrapErr("describing topic "+target.Topic, topic.Err)
 		}
 		if isMissingTopic(topic) || int(target.Partition) >= len(topic.Partitions) {
-			return k.notFoundError(ctx, target.Topic, target.Partition, topic)
+			return notFoundError(ctx, k, target.Topic, target.Partition, topic)
 		}
 	}
 	return nil
 }
 
 // notFoundError returns the error for a --topic whose topic or partition does not exist.
-func (k *kafkaClient) notFoundError(ctx context.Context, topic string, partition int32, found kadm.TopicDetail) error {
+func notFoundError(ctx context.Context, k *remote.Kafka, topic string, partition int32, found kadm.TopicDetail) error {
 	if partition >= 0 && found.Err == nil {
 		return fmt.Errorf("partition %s does not exist at %s: the topic has %s",
 			phrase.Partition(topic, partition), k.Label, phrase.Quantity(len(found.Partitions), "partition"))
@@ -64,18 +65,18 @@ func (k *kafkaClient) notFoundError(ctx context.Context, topic string, partition
 		hint = "; " + hint
 	}
 	return fmt.Errorf("topic %s does not exist at %s%s",
-		phrase.Escape(topic), k.Label, cmp.Or(hint, k.suggestTopic(ctx, topic)))
+		phrase.Escape(topic), k.Label, cmp.Or(hint, suggestTopic(ctx, k, topic)))
 }
 
 // suggestTopic returns a "did you mean" hint for a mistyped topic, or "" if no name is similar.
-func (k *kafkaClient) suggestTopic(ctx context.Context, typed string) string {
+func suggestTopic(ctx context.Context, k *remote.Kafka, typed string) string {
 	topics, _ := k.ListTopics(ctx)
 	return phrase.DidYouMean(typed, topics.Names())
 }
 
 // deletedTopics returns the topics that are known to be missing, or to have another id than the given one unless that
 // is nil. It bypasses the client's metadata cache.
-func (k *kafkaClient) deletedTopics(ctx context.Context, ids map[string][]byte) map[string]bool {
+func deletedTopics(ctx context.Context, k *remote.Kafka, ids map[string][]byte) map[string]bool {
 	// A request without topics would ask for all of them.
 	if len(ids) == 0 {
 		return nil

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -36,17 +38,17 @@ func groupsUndo(c *subcommand.Invocation) error {
 		return err
 	}
 
-	positions := func(ctx context.Context, k *kafkaClient, skips *skipped) ([]position, error) {
-		return k.undoPositions(ctx, c, &q, then, skips)
+	positions := func(ctx context.Context, client *sidecars.Client, skips *skipped) ([]position, error) {
+		return undoPositions(ctx, c, client, &q, then, skips)
 	}
-	return resetGroup(c, q.group, fromTarget, positions)
+	return resetGroup(c, q.group, fromHistory, positions)
 }
 
 // undoPositions returns a group's positions as of a time, and prints where they come from. It fails if there are none.
-func (k *kafkaClient) undoPositions(
-	ctx context.Context, c *subcommand.Invocation, q *historyQuery, then time.Time, skips *skipped,
+func undoPositions(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, q *historyQuery, then time.Time, skips *skipped,
 ) ([]position, error) {
-	plan, err := k.planUndo(ctx, c, q, then)
+	plan, err := planUndo(ctx, c, client, q, then)
 	if err != nil {
 		return nil, err
 	}
@@ -54,13 +56,13 @@ func (k *kafkaClient) undoPositions(
 	// With --topic, an empty plan may only mean that the group has not used that topic.
 	isUnknownGroup := plan.local == nil && len(plan.offsets) == 0 && len(q.topics) == 0
 	if isUnknownGroup {
-		return nil, k.noKafkaHistoryError(ctx, q.group)
+		return nil, noKafkaHistoryError(ctx, client.Kafka, q.group)
 	}
 	if plan.local != nil {
 		warnIfTruncated(c, plan.local)
 	}
 	if plan.local != nil && len(q.topics) == 0 {
-		k.dropRetiredTopics(ctx, plan)
+		dropRetiredTopics(ctx, client.Kafka, plan)
 	}
 
 	plan.markDoubts()
@@ -83,12 +85,12 @@ func (k *kafkaClient) undoPositions(
 		return nil, plan.noOffsetsError(c, q, unknown)
 	}
 
-	plan.print(c, q.group, k.server, unknown)
+	plan.print(c, q.group, unknown)
 	return wanted, nil
 }
 
 // dropRetiredTopics removes from a plan the topics that ACLs hide, and that have had no commit since its time.
-func (k *kafkaClient) dropRetiredTopics(ctx context.Context, plan *undoPlan) {
+func dropRetiredTopics(ctx context.Context, k *remote.Kafka, plan *undoPlan) {
 	isUnchanged := map[string]bool{}
 	for _, c := range plan.local.Commits {
 		isUnchanged[c.Topic] = true

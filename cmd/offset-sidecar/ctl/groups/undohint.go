@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -31,8 +32,9 @@ func queryOf(changes []change) *historyQuery {
 
 // printUndo prints how to revert changes that were made after the given time, and have created newGroups. Both lists
 // are sorted by group.
-func (k *kafkaClient) printUndo(
-	ctx context.Context, c *subcommand.Invocation, changes []change, newGroups []string, before time.Time,
+func printUndo(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client,
+	changes []change, newGroups []string, before time.Time,
 ) {
 	var replaced []change
 	var created []string
@@ -54,7 +56,7 @@ func (k *kafkaClient) printUndo(
 			remote.RepeatAddress(c), phrase.GroupArgs(id))
 	}
 	if len(replaced) > 0 {
-		if k.undoRestores(ctx, c, replaced, before) {
+		if undoRestores(ctx, c, client, replaced, before) {
 			phrase.Fprintf(c.Stdout, "To undo: %s\n", undoCommand(c, queryOf(replaced), before))
 		} else {
 			phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, replaced))
@@ -73,7 +75,9 @@ func printUndoOfFirstOffsets(c *subcommand.Invocation, n int) {
 
 // undoRestores reports whether 'groups undo' would find the old offsets. The history may be unreadable, or use a clock
 // that differs from ours. The changes are sorted by group.
-func (k *kafkaClient) undoRestores(ctx context.Context, c *subcommand.Invocation, changes []change, at time.Time) bool {
+func undoRestores(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changes []change, at time.Time,
+) bool {
 	// An undo takes a single group.
 	if changes[0].Group != changes[len(changes)-1].Group {
 		return false
@@ -81,9 +85,7 @@ func (k *kafkaClient) undoRestores(ctx context.Context, c *subcommand.Invocation
 	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
 	defer cancel()
 
-	// What k knows of the server may describe another group, such as the source of a clone.
-	unidentified := &kafkaClient{Kafka: k.Kafka, adminMatches: k.adminMatches}
-	plan, err := unidentified.planUndo(ctx, c, queryOf(changes), at)
+	plan, err := planUndo(ctx, c, client, queryOf(changes), at)
 	if err != nil {
 		return false
 	}

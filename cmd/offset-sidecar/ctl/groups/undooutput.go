@@ -9,18 +9,19 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // print introduces the table of an undo. unknown names the partitions that it leaves unchanged.
-func (p *undoPlan) print(c *subcommand.Invocation, id string, s *server, unknown []string) {
+func (p *undoPlan) print(c *subcommand.Invocation, id string, unknown []string) {
 	if len(p.current) == 0 && p.lastDeletion.After(p.then) {
 		phrase.Fprintf(c.Stdout, "The group's offsets were deleted at %s.\n", phrase.TimeArg(p.lastDeletion.Local()))
 	}
 	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n", phrase.Group(id), phrase.TimeArg(p.then))
-	p.printSource(c, s)
+	p.printSource(c)
 
 	p.warnOfUnreadHistory(c)
 	p.warnOfUnverifiedTopics(c)
@@ -31,7 +32,7 @@ func (p *undoPlan) print(c *subcommand.Invocation, id string, s *server, unknown
 }
 
 // printSource prints where the plan comes from, and how exact it is.
-func (p *undoPlan) printSource(c *subcommand.Invocation, s *server) {
+func (p *undoPlan) printSource(c *subcommand.Invocation) {
 	const precision = 100 * time.Millisecond
 	newest, oldest := p.ages()
 	age := fmt.Sprintf("The commits are up to %v older than that time", oldest.Truncate(precision)+precision)
@@ -49,9 +50,9 @@ func (p *undoPlan) printSource(c *subcommand.Invocation, s *server) {
 			"If it has dropped later ones, their records are repeated too.\n\n", age)
 	case len(fromSidecars) > 0:
 		phrase.Fprintf(c.Stdout, "%s, and the sidecars' for %s. %s.\n\n", source, listPartitions(fromSidecars), age)
-	case s.kind == currentSidecar:
+	case p.server.Kind == sidecars.Sidecar:
 		fmt.Fprintf(c.Stdout, "%s. %s.\nThey are the last that Kafka had received; "+
-			"the sidecars normally copy a commit within %s.\n\n", source, age, phrase.Escape(s.MirrorEvery))
+			"the sidecars normally copy a commit within %s.\n\n", source, age, phrase.Escape(p.server.MirrorEvery))
 	default:
 		fmt.Fprintf(c.Stdout, "%s. %s.\nThey are the last that Kafka had received.\n\n", source, age)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -33,6 +34,8 @@ type undoPlan struct {
 	// lastDeletion is when any of the group's offsets was last deleted, according to either history.
 	lastDeletion time.Time
 
+	// server is what the command is connected to.
+	server *sidecars.Server
 	// local is the sidecars' history, or nil if that is not used.
 	local *lag.CommitHistory
 	// isPrivate is set if the group's offsets are not in Kafka.
@@ -68,12 +71,16 @@ func (o pastOffset) isKnown() bool      { return o.state == inSidecars || o.stat
 func (o pastOffset) isRestorable() bool { return o.isKnown() && o.Offset >= 0 }
 
 // planUndo reads the sidecars' history, and Kafka's if that can add anything.
-func (k *kafkaClient) planUndo(
-	ctx context.Context, c *subcommand.Invocation, q *historyQuery, then time.Time,
+func planUndo(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, q *historyQuery, then time.Time,
 ) (*undoPlan, error) {
 	// The current offsets are read first, so that a running consumer's latest commit is also in the history.
-	current, currentErr := k.CommittedOffsets(ctx, q.group)
-	local, localErr := k.sidecarHistory(ctx, c, q)
+	current, currentErr := client.Kafka.CommittedOffsets(ctx, q.group)
+	server, err := client.Identify(ctx, q.group)
+	if err != nil {
+		return nil, err
+	}
+	local, localErr := sidecarHistory(ctx, client, q)
 	if localErr != nil && !q.fallsBackToKafka(localErr) {
 		return nil, localErr
 	}
@@ -81,9 +88,9 @@ func (k *kafkaClient) planUndo(
 		return nil, errors.Join(localErr, currentErr)
 	}
 
-	p := &undoPlan{then: then, offsets: map[group.Partition]pastOffset{}, current: current, local: local}
+	p := &undoPlan{then: then, offsets: map[group.Partition]pastOffset{}, current: current, server: server, local: local}
 	if local == nil {
-		err := k.addKafkaHistory(ctx, c, q, p)
+		err := addKafkaHistory(ctx, c, client, q, p)
 
 		// That the sidecars do not know the group is an error only if Kafka has nothing either.
 		if err != nil || len(p.offsets) == 0 {
@@ -97,7 +104,7 @@ func (k *kafkaClient) planUndo(
 		p.offsets[partition] = pastOffset{state: unrecorded}
 	}
 	local.Filter(time.Time{}, q.topics...)
-	p.readSidecars(k.server.Mode)
+	p.readSidecars(p.server.Mode)
 	if q.source == sourceSidecars {
 		return p, nil
 	}
@@ -107,8 +114,8 @@ func (k *kafkaClient) planUndo(
 		_, oldest := p.ages()
 		isExact := oldest <= clockSkew
 
-		// Only a current sidecar says whether the group of that name in Kafka is the same one.
-		if isExact || k.server.kind != currentSidecar {
+		// Only a sidecar's view says whether the group of that name in Kafka is the same one.
+		if isExact || p.server.Kind != sidecars.Sidecar {
 			return p, nil
 		}
 
@@ -116,7 +123,7 @@ func (k *kafkaClient) planUndo(
 		ctx, cancel = context.WithTimeout(ctx, refineTimeout)
 		defer cancel()
 	}
-	p.kafkaErr = k.addKafkaHistory(ctx, c, q, p)
+	p.kafkaErr = addKafkaHistory(ctx, c, client, q, p)
 	return p, nil
 }
 
@@ -158,16 +165,16 @@ func (p *undoPlan) partitionsIn(states ...pastState) (partitions []group.Partiti
 }
 
 // addKafkaHistory reads Kafka's history and merges it into the plan.
-func (k *kafkaClient) addKafkaHistory(
-	ctx context.Context, c *subcommand.Invocation, q *historyQuery, p *undoPlan,
+func addKafkaHistory(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, q *historyQuery, p *undoPlan,
 ) error {
 	isWanted := func(partition group.Partition) bool {
 		// Through a sidecar, that name means the sidecars' own log, whose offsets are never mirrored.
-		isSidecarsLog := partition.Topic == group.OffsetsTopic && k.server.kind != plainBroker
+		isSidecarsLog := partition.Topic == group.OffsetsTopic && p.server.Kind != sidecars.Broker
 		return q.selects(partition) && !isSidecarsLog
 	}
 
-	return k.readKafkaHistory(ctx, c, q, p.local, func(log *offsetslog.Log) error {
+	return readKafkaHistory(ctx, c, client, q, p.local, func(log *offsetslog.Log) error {
 		snapshot, err := log.AsOf(ctx, p.then, p.currentPartitions(q), isWanted)
 		if err != nil {
 			return err

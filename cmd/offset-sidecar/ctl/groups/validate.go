@@ -22,14 +22,14 @@ const maxClampNotices = 20
 // dropInvalid removes the positions that are in missing partitions, in recreated topics or past the end of the log, and
 // adds them to skips. If an imported position is past the end, it removes the whole topic, because the offsets may come
 // from a different topic with the same name.
-func (k *kafkaClient) dropInvalid(
-	ctx context.Context, all []position, from origin, skips *skipped,
+func dropInvalid(
+	ctx context.Context, k *remote.Kafka, all []position, from origin, skips *skipped,
 ) (valid []position, err error) {
 	topics, err := k.DescribeTopics(ctx, topicsOf(all))
 	if err != nil {
 		return nil, err
 	}
-	ends, err := k.listLogEnds(ctx, topics)
+	ends, err := listLogEnds(ctx, k, topics)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (k *kafkaClient) dropInvalid(
 		reasons := ends.mismatchedTopics(all)
 		whyPastEnd = func(p position) string { return reasons[p.Topic] }
 	}
-	suggestions := k.suggestTopicsForFile(ctx, all, topics)
+	suggestions := suggestTopicsForFile(ctx, k, all, topics)
 
 	for _, p := range all {
 		topic := topics[p.Topic]
@@ -67,14 +67,14 @@ func (k *kafkaClient) dropInvalid(
 }
 
 // suggestTopicsForFile returns a "did you mean" hint for each missing topic that a file names.
-func (k *kafkaClient) suggestTopicsForFile(
-	ctx context.Context, all []position, topics kadm.TopicDetails,
+func suggestTopicsForFile(
+	ctx context.Context, k *remote.Kafka, all []position, topics kadm.TopicDetails,
 ) map[string]string {
 	suggestions := map[string]string{}
 	for _, p := range all {
 		_, isDone := suggestions[p.Topic]
 		if !isDone && p.fileLine != "" && isMissingTopic(topics[p.Topic]) {
-			suggestions[p.Topic] = k.suggestTopic(ctx, p.Topic)
+			suggestions[p.Topic] = suggestTopic(ctx, k, p.Topic)
 		}
 	}
 	return suggestions
@@ -86,7 +86,7 @@ type logEnds struct {
 }
 
 // listLogEnds returns the log ends of those topics that exist.
-func (k *kafkaClient) listLogEnds(ctx context.Context, topics kadm.TopicDetails) (logEnds, error) {
+func listLogEnds(ctx context.Context, k *remote.Kafka, topics kadm.TopicDetails) (logEnds, error) {
 	var existing []string
 	for name, topic := range topics {
 		if topic.Err == nil {
@@ -144,7 +144,7 @@ func (e logEnds) mismatchedTopics(imported []position) map[string]string {
 // clampToLogStart raises offsets below the log start offset to it, and prints notices. An out-of-range offset could
 // make a consumer skip to the end. If the log start offset is unknown, a position from --to is marked unavailable, and
 // a cloned or imported one is left unchanged.
-func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from origin, notices io.Writer) error {
+func clampToLogStart(ctx context.Context, k *remote.Kafka, all []position, from origin, notices io.Writer) error {
 	if len(all) == 0 {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from 
 		p := &all[i]
 		start, err := startOf(p.Topic, p.Partition)
 		if err != nil {
-			if from == fromTarget {
+			if !from.isCopy() {
 				p.unavailableErr = err
 			}
 			continue
@@ -184,8 +184,8 @@ func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from 
 
 // dropMissingPartitions removes the positions in partitions that are known not to exist. It reports each partition
 // once, however many groups have offsets in it.
-func (k *kafkaClient) dropMissingPartitions(
-	ctx context.Context, all []position, skips *skipped,
+func dropMissingPartitions(
+	ctx context.Context, k *remote.Kafka, all []position, skips *skipped,
 ) (kept []position, err error) {
 	topics, err := k.DescribeTopics(ctx, topicsOf(all))
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
@@ -98,20 +99,22 @@ func (w *watch) err() error {
 }
 
 // explain is the brokerReport of 'groups explain'.
-func (w *watch) explain(k *kafkaClient, ctx context.Context, c *subcommand.Invocation) (any, error) {
-	if k.server.kind != plainBroker {
+func (w *watch) explain(
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, server *sidecars.Server,
+) (any, error) {
+	if server.Kind != sidecars.Broker {
 		return nil, errors.ErrUnsupported
 	}
 
 	options := w.options()
 	options.AddressFlags = remote.RepeatAddress(c)
-	r, err := observe.Explain(ctx, k.Kafka, c.Args[0], options)
+	r, err := observe.Explain(ctx, client.Kafka, c.Args[0], options)
 	if err != nil {
 		return nil, err
 	}
 	w.finish(ctx, r.Observation)
 	if !r.Known {
-		return nil, k.unknownGroupError(ctx, r.Group)
+		return nil, unknownGroupError(ctx, client.Kafka, r.Group)
 	}
 	return r, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/migrate"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
@@ -158,7 +159,7 @@ func handover(c *subcommand.Invocation) error {
 		return exit.UsageError(errors.New(
 			"--admin cannot be used with GROUP; set --bootstrap to the --listen address of any sidecar in the cluster"))
 	case len(c.Args) > 0:
-		return migrate.To(c, remote.OwnerUpstream)
+		return migrate.To(c, sidecars.OwnerUpstream)
 	case c.Bool("execute") || c.IsSet("bootstrap"):
 		return c.UsageError("--execute and --bootstrap require a GROUP to migrate to the upstream cluster; " +
 			"omit them to make this sidecar step down")

@@ -12,8 +12,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -51,10 +51,10 @@ func adopt(c *subcommand.Invocation) error {
 		phrase.Fprintf(c.Stderr, "warning: --admin does not choose the sidecars that adopt a group; "+
 			"set --bootstrap to the --listen address of one of them\n")
 	}
-	return To(c, remote.OwnerSidecars)
+	return To(c, sidecars.OwnerSidecars)
 }
 
-// To migrates the groups in the arguments to remote.OwnerSidecars or remote.OwnerUpstream, and waits for the result.
+// To migrates the groups in the arguments to sidecars.OwnerSidecars or sidecars.OwnerUpstream, and waits for the result.
 // It works through any sidecar of the cluster.
 func To(c *subcommand.Invocation, to string) error {
 	if len(c.Args) == 0 {
@@ -70,25 +70,29 @@ func To(c *subcommand.Invocation, to string) error {
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()
-	kafka, err := remote.Bootstrap(ctx, c)
+	client, err := sidecars.Bootstrap(ctx, c)
 	if err != nil {
 		return err
 	}
-	defer kafka.Close()
-	m.kafka = kafka
+	defer client.Close()
+	m.client = client
 	var notices map[string]string
-	if to == remote.OwnerSidecars {
+	if to == sidecars.OwnerSidecars {
 		if notices, err = m.checkAdoptable(ctx); err != nil {
 			return err
 		}
 	}
+	mode := sidecars.ValidateOnly
+	if c.Bool("execute") {
+		mode = sidecars.CarryOut
+	}
 	if len(m.groups) > 0 {
-		m.update(kafka.RequestOwners(ctx, to, m.groups, !c.Bool("execute")))
+		m.update(client.Migrate(ctx, to, m.groups, mode))
 	}
 	if c.Bool("execute") {
 		m.record(ctx)
 	}
-	if to == remote.OwnerUpstream { // only now, so that a hanging broker cannot delay cancelling an adoption
+	if to == sidecars.OwnerUpstream { // only now, so that a hanging broker cannot delay cancelling an adoption
 		notices = m.findUnusedGroups(ctx)
 	}
 	for _, id := range m.groups {
@@ -103,16 +107,16 @@ func To(c *subcommand.Invocation, to string) error {
 // migration is a run of 'adopt' or 'handover'.
 type migration struct {
 	c       *subcommand.Invocation
-	kafka   *remote.Kafka
-	to      string            // remote.OwnerSidecars or remote.OwnerUpstream
-	groups  []string          // those that have not been refused
-	owners  map[string]string // each one's owner or migration state
-	unused  map[string]bool   // groups of a handover that the sidecars do not know
-	refused error             // why groups were refused; the remaining ones still migrate
+	client  *sidecars.Client
+	to      string          // sidecars.OwnerSidecars or sidecars.OwnerUpstream
+	groups  []string        // those that have not been refused
+	owners  sidecars.Owners // each one's owner or migration state
+	unused  map[string]bool // groups of a handover that the sidecars do not know
+	refused error           // why groups were refused; the remaining ones still migrate
 }
 
-// update applies a result of RequestOwners, which omits the groups that it refuses.
-func (m *migration) update(owners map[string]string, refused error) {
+// update applies a result of Migrate, which omits the groups that it refuses.
+func (m *migration) update(owners sidecars.Owners, refused error) {
 	m.owners, m.refused = owners, errors.Join(m.refused, refused)
 	m.groups = slices.DeleteFunc(m.groups, func(id string) bool {
 		_, accepted := owners[id]
@@ -123,7 +127,7 @@ func (m *migration) update(owners map[string]string, refused error) {
 // record adds an event to each group whose migration has been accepted.
 func (m *migration) record(ctx context.Context) {
 	action := group.HandoverAction
-	if m.to == remote.OwnerSidecars {
+	if m.to == sidecars.OwnerSidecars {
 		action = group.AdoptAction
 	}
 
@@ -131,12 +135,12 @@ func (m *migration) record(ctx context.Context) {
 	for _, id := range m.groups {
 		changes = append(changes, audit.Change{Group: id})
 	}
-	audit.Record(ctx, m.c, m.kafka, action, changes...)
+	audit.Record(ctx, m.c, m.client, action, changes...)
 }
 
 // waitsForMembers reports whether a group's migration is held up by members, rather than by the upstream cluster.
 func (m *migration) waitsForMembers(id string) bool {
-	awaited := command.ParseOwnership(new(m.owners[id])).WaitsFor
+	awaited := m.owners[id].WaitsFor
 	return awaited != "" && awaited != ownership.AwaitsUpstream
 }
 
@@ -145,12 +149,12 @@ func (m *migration) follow(ctx context.Context) error {
 	if len(m.groups) == 0 {
 		return m.refused
 	}
-	origin, originName := remote.OwnerUpstream, "the upstream cluster"
-	if m.to == remote.OwnerUpstream {
-		origin, originName = remote.OwnerSidecars, "the sidecars"
+	origin, originName := sidecars.OwnerUpstream, "the upstream cluster"
+	if m.to == sidecars.OwnerUpstream {
+		origin, originName = sidecars.OwnerSidecars, "the sidecars"
 	}
 	out := newMigrationOutput(m.c)
-	reported := map[string]string{}
+	reported := sidecars.Owners{}
 	heldUpSince := time.Now()
 	hinted := false
 	for len(m.groups) > 0 {
@@ -158,14 +162,14 @@ func (m *migration) follow(ctx context.Context) error {
 			if reported[id] == m.owners[id] {
 				continue
 			}
-			if m.owners[id] == origin && reported[id] != "" {
+			if m.owners[id].Home == origin && reported[id].Home != "" {
 				return fmt.Errorf("group %s: the migration was canceled; the group is owned by %s again",
 					phrase.Group(id), originName)
 			}
 			reported[id] = m.owners[id]
 			phrase.Fprintf(out.progress, "%s: %s\n", id, m.describe(id))
 		}
-		pending := slices.DeleteFunc(slices.Clone(m.groups), func(id string) bool { return m.owners[id] == m.to })
+		pending := slices.DeleteFunc(slices.Clone(m.groups), func(id string) bool { return m.owners[id].Home == m.to })
 		if !m.c.Bool("execute") {
 			phrase.Fprintf(out.progress, "%s\n", subcommand.DryRunNotice(len(pending) > 0))
 		} else if len(pending) == 0 {
@@ -177,7 +181,7 @@ func (m *migration) follow(ctx context.Context) error {
 		}
 		if !slices.ContainsFunc(pending, m.waitsForMembers) {
 			heldUpSince = time.Now()
-		} else if !hinted && time.Since(heldUpSince) >= slowMigrationAfter && m.to == remote.OwnerSidecars {
+		} else if !hinted && time.Since(heldUpSince) >= slowMigrationAfter && m.to == sidecars.OwnerSidecars {
 			hinted = true
 			phrase.Fprintf(m.c.Stderr,
 				"Consumers that use the sidecars get no partitions until the migration finishes. "+
@@ -190,7 +194,7 @@ func (m *migration) follow(ctx context.Context) error {
 			return errors.New("interrupted; the migration continues in the background")
 		case <-time.After(migrationPollInterval):
 		}
-		switch owners, err := m.kafka.RequestOwners(ctx, m.to, m.groups, true); {
+		switch owners, err := m.client.Migrate(ctx, m.to, m.groups, sidecars.ValidateOnly); {
 		case err == nil, errors.Is(err, kerr.InvalidRequest): // if a precondition has failed, the group keeps its owner
 			m.update(owners, err)
 		case ctx.Err() == nil:
@@ -202,21 +206,17 @@ func (m *migration) follow(ctx context.Context) error {
 
 // printUndo prints the command for the opposite migration.
 func (m *migration) printUndo() {
-	opposite := map[string]string{remote.OwnerSidecars: "handover", remote.OwnerUpstream: "adopt"}[m.to]
+	opposite := map[string]string{sidecars.OwnerSidecars: "handover", sidecars.OwnerUpstream: "adopt"}[m.to]
 	phrase.Fprintf(m.c.Stderr, "To undo: offset-sidecar %s%s %s\n",
 		opposite, remote.ExecuteFlags(m.c), phrase.GroupArgs(m.groups...))
 }
 
-// printWarnings names the groups whose last migration did not copy all of their configuration. The migration has
-// succeeded, so errors are ignored.
+// printWarnings names the groups whose last migration did not copy all of their configuration.
 func (m *migration) printWarnings(ctx context.Context) {
-	resp, err := command.HomesRequest(command.WarningQuery, m.groups, true).RequestWith(ctx, m.kafka.Raw)
-	if err != nil {
-		return
-	}
-	for _, r := range resp.Resources {
-		if r.ErrorCode == 0 && r.ErrorMessage != nil && *r.ErrorMessage != "" {
-			phrase.Fprintf(m.c.Stderr, "warning: group %s: %s\n", phrase.Group(r.ResourceName), *r.ErrorMessage)
+	warnings := m.client.MigrationWarnings(ctx, m.groups)
+	for _, id := range m.groups {
+		if warnings[id] != "" {
+			phrase.Fprintf(m.c.Stderr, "warning: group %s: %s\n", phrase.Group(id), warnings[id])
 		}
 	}
 }
@@ -244,11 +244,10 @@ func newMigrationOutput(c *subcommand.Invocation) migrationOutput {
 }
 
 // finish prints the groups' final owners if the format is JSON. Otherwise the progress already shows them.
-func (out migrationOutput) finish(groups []string, owners map[string]string) error {
+func (out migrationOutput) finish(groups []string, owners sidecars.Owners) error {
 	var all []GroupOwner
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(groups))) {
-		state := owners[id]
-		o := command.ParseOwnership(&state)
+		o := owners[id]
 		all = append(all, GroupOwner{Group: id, Owner: o.Home, WaitsFor: o.WaitsFor})
 	}
 	return out.c.Show(out.format, all, func(io.Writer) error { return nil })
@@ -256,11 +255,11 @@ func (out migrationOutput) finish(groups []string, owners map[string]string) err
 
 // describe returns the text to print for a group. An unknown group may be mistyped, so it must not look migrated.
 func (m *migration) describe(id string) string {
-	switch owner := m.owners[id]; {
-	case m.unused[id] && owner == remote.OwnerUpstream:
+	switch owner := m.owners[id].Home; {
+	case m.unused[id] && owner == sidecars.OwnerUpstream:
 		return "unknown group, so nothing was migrated; any future consumers will be relayed upstream"
-	case m.unused[id] && owner == remote.OwnerSidecars:
+	case m.unused[id] && owner == sidecars.OwnerSidecars:
 		return "unknown group, so there is nothing to migrate"
 	}
-	return remote.DescribeOwner(m.owners[id])
+	return sidecars.DescribeOwner(m.owners[id])
 }

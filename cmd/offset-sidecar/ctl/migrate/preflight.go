@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -24,11 +25,11 @@ const upstreamProbeTimeout = 3 * time.Second
 // checkAdoptable runs the checks before an adoption, and drops the groups that fail them. It returns notices by group,
 // to be printed if the sidecars accept the group.
 func (m *migration) checkAdoptable(ctx context.Context) (notices map[string]string, err error) {
-	owners, _ := m.kafka.RequestOwners(ctx, remote.OwnerSidecars, m.groups, true) // the migration reports the errors
-	if err := checkUpstreamResponds(ctx, m.kafka, m.groups, owners); err != nil {
+	owners, _ := m.client.Owners(ctx, m.groups...) // the migration reports the errors
+	if err := checkUpstreamResponds(ctx, m.client.Kafka, m.groups, owners); err != nil {
 		return nil, err
 	}
-	listed, complete, err := findGroups(ctx, m.kafka, m.groups, owners)
+	listed, complete, err := findGroups(ctx, m.client.Kafka, m.groups, owners)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +63,7 @@ func (m *migration) checkUnusedGroup(
 	var status *checks.AdoptionStatus
 	config, err := checks.ConfigWithUpstream(m.c)
 	if err == nil {
-		status, err = checks.Adoption(ctx, config, m.kafka, id)
+		status, err = checks.Adoption(ctx, config, m.client, id)
 	}
 	if err != nil {
 		// The group may well have been used: during an outage, the list omits groups that upstream owns.
@@ -86,15 +87,15 @@ func (m *migration) checkUnusedGroup(
 // cluster does not know it either, the command fails, because the group that was meant stays with the sidecars.
 func (m *migration) findUnusedGroups(ctx context.Context) (notices map[string]string) {
 	notices, m.unused = map[string]string{}, map[string]bool{}
-	listed, complete, _ := findGroups(ctx, m.kafka, m.groups, m.owners) // on error, there is just no notice
+	listed, complete, _ := findGroups(ctx, m.client.Kafka, m.groups, m.owners) // on error, there is just no notice
 	for _, id := range m.groups {
 		switch _, known := listed[id]; {
 		case known || !complete:
-		case isHidden(ctx, m.kafka, id):
+		case isHidden(ctx, m.client.Kafka, id):
 			notices[id] = hiddenNotice(id)
 		default:
 			m.unused[id] = true
-			if described, err := lookup.Describe(ctx, m.kafka.Raw, id); err == nil && described.Type == api.NoGroup {
+			if described, err := lookup.Describe(ctx, m.client.Kafka.Raw, id); err == nil && described.Type == api.NoGroup {
 				m.refused = errors.Join(m.refused, fmt.Errorf("group %s exists nowhere; check its spelling", phrase.Group(id)))
 			}
 			notices[id] = unusedNotice(id) + phrase.DidYouMean(id, listed.Groups())
@@ -113,8 +114,10 @@ func hiddenNotice(id string) string {
 
 // checkUpstreamResponds describes the first group that is upstream or migrating, and returns an error if that times
 // out. Without it, adopt would wait for several timeouts before it fails.
-func checkUpstreamResponds(ctx context.Context, k *remote.Kafka, groups []string, owners map[string]string) error {
-	i := slices.IndexFunc(groups, func(id string) bool { return owners[id] != "" && owners[id] != remote.OwnerSidecars })
+func checkUpstreamResponds(ctx context.Context, k *remote.Kafka, groups []string, owners sidecars.Owners) error {
+	i := slices.IndexFunc(groups, func(id string) bool {
+		return owners[id].Home != "" && owners[id].Home != sidecars.OwnerSidecars
+	})
 	if i < 0 {
 		return nil
 	}
@@ -130,11 +133,11 @@ func checkUpstreamResponds(ctx context.Context, k *remote.Kafka, groups []string
 // findGroups returns just the given groups if they all have an owner and exist, and otherwise calls Groups. It
 // avoids the full list because that waits for every broker.
 func findGroups(
-	ctx context.Context, k *remote.Kafka, groups []string, owners map[string]string,
+	ctx context.Context, k *remote.Kafka, groups []string, owners sidecars.Owners,
 ) (listed kadm.ListedGroups, complete bool, err error) {
 	listed = kadm.ListedGroups{}
 	for _, id := range groups {
-		if owners[id] == "" || !groupExists(ctx, k, id) {
+		if owners[id].Home == "" || !groupExists(ctx, k, id) {
 			return k.Groups(ctx, nil)
 		}
 		listed[id] = kadm.ListedGroup{Group: id}

@@ -2,12 +2,10 @@ package migrate
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -20,28 +18,13 @@ func (m *migration) printWhoStops(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reportsTimeout)
 	defer cancel()
 	for _, id := range m.groups {
-		if m.owners[id] == m.to {
+		if m.owners[id].Home == m.to {
 			continue
 		}
-		for _, line := range whoStops(m.optionalReport(ctx, id)) {
+		for _, line := range whoStops(m.client.OptionalReport(ctx, id)) {
 			phrase.Fprintf(m.c.Stderr, "%s\n", line)
 		}
 	}
-}
-
-// optionalReport returns the sidecars' report on a group, or an empty one.
-func (m *migration) optionalReport(ctx context.Context, id string) *report.Report {
-	r := &report.Report{}
-	resp, err := api.ViewRequest(api.GroupView, id).RequestWith(ctx, m.kafka.Raw)
-	if err != nil || len(resp.Resources) != 1 || resp.Resources[0].ErrorMessage == nil {
-		return r
-	}
-
-	var result api.ViewResult
-	if json.Unmarshal([]byte(*resp.Resources[0].ErrorMessage), &result) == nil {
-		_ = json.Unmarshal(result.Body, r)
-	}
-	return r
 }
 
 func whoStops(r *report.Report) (lines []string) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -121,7 +122,7 @@ func (w *world) Tails(_ context.Context, topic string, from map[int32]int64, _ i
 
 func (w *world) readGroups(_ context.Context, listed kadm.ListedGroups, _ groupReader) (results []Result) {
 	for _, id := range listed.Groups() {
-		r := &report.Report{Now: time.Now(), Known: true, Direct: true, Home: remote.OwnerUpstream}
+		r := &report.Report{Now: time.Now(), Known: true, Direct: true, Home: sidecars.OwnerUpstream}
 		r.Description = group.Description{Group: id, State: "Empty"}
 		if !w.assigns {
 			r.ProtocolType = "consumer"

@@ -75,9 +75,14 @@ func Get(c *subcommand.Invocation, route string) (Response, error) {
 	if err != nil {
 		return Response{}, err
 	}
-	body, err := admin.Fetch(c.Net, "http://"+addr+route)
+	return GetAt(c.Net, addr, route)
+}
+
+// GetAt is Get with the value of --admin.
+func GetAt(from hostnet.Host, addr, route string) (Response, error) {
+	body, err := admin.Fetch(from, "http://"+addr+route)
 	if err != nil {
-		return Response{}, adminError(c.Net, addr, err)
+		return Response{}, adminError(from, addr, err)
 	}
 	return Response{"--admin " + addr, body}, nil
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -16,7 +17,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/identify"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
@@ -67,6 +67,8 @@ type Kafka struct {
 
 	AdminAddr string       // admin address of the local sidecar, which may not be the one connected to
 	Net       hostnet.Host // from which it connects
+
+	forwardHint *atomic.Pointer[func() string] // see ExplainRefusedPorts
 }
 
 // Connect returns a client after checking that a broker responds at addrs. A nil security means no TLS and no SASL.
@@ -79,8 +81,8 @@ func Connect(ctx context.Context, from hostnet.Host, flag, addrs string, securit
 		return nil, exit.UsageError(fmt.Errorf("%s HOST:PORT is missing", flag))
 	}
 
-	k := &Kafka{Label: flag + " " + addrs, Net: from}
-	list := &seedList{addrs: seeds, opts: clientOpts(security, k.dialer(flag, seeds))}
+	k := &Kafka{Label: flag + " " + addrs, Net: from, forwardHint: new(atomic.Pointer[func() string])}
+	list := &seedList{addrs: seeds, opts: clientOpts(security, k.dialer(seeds))}
 	seed, err := list.firstToRespond(ctx)
 	if err != nil {
 		return nil, k.connectError(ctx, flag, seed, security, err)
@@ -130,9 +132,7 @@ func clientOpts(security *auth.Config, dial auth.DialFunc) []kgo.Opt {
 }
 
 // dialer returns a function that dials, and adds the likely fix if it cannot reach an advertised address.
-func (k *Kafka) dialer(flag string, seeds []string) auth.DialFunc {
-	forwardHint := slowlock.OnceValue(k.brokerForwardHint)
-
+func (k *Kafka) dialer(seeds []string) auth.DialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		ctx, cancel := dns.WithTimeout(ctx, connectTimeout)
 		defer cancel()
@@ -143,8 +143,8 @@ func (k *Kafka) dialer(flag string, seeds []string) auth.DialFunc {
 		}
 
 		hint := "; check that this broker is running, and that its advertised.listeners is reachable from this host"
-		if flag == "--bootstrap" && RefusedLocally(addr, err) {
-			hint = cmp.Or(forwardHint(), hint)
+		if forwardHint := k.forwardHint.Load(); forwardHint != nil && RefusedLocally(addr, err) {
+			hint = cmp.Or((*forwardHint)(), hint)
 		}
 		return nil, fmt.Errorf("%w%s", err, hint)
 	}
@@ -193,32 +193,6 @@ func ConnectWithFile(ctx context.Context, c *subcommand.Invocation, flag, addrs 
 		}
 	}
 	return Connect(ctx, c.Net, flag, addrs, security)
-}
-
-// Bootstrap connects to --bootstrap, which defaults to the local sidecar's --listen.
-func Bootstrap(ctx context.Context, c *subcommand.Invocation) (*Kafka, error) {
-	return BootstrapAt(ctx, c, c.String("bootstrap"))
-}
-
-// BootstrapAt is Bootstrap with another value for the flag.
-func BootstrapAt(ctx context.Context, c *subcommand.Invocation, addrs string) (*Kafka, error) {
-	config, err := c.Config("run")
-	if err != nil {
-		return nil, err
-	}
-	if addrs == "" {
-		host, port, _ := net.SplitHostPort(config.Proxy.Listen)
-		if port == "0" {
-			return nil, exit.UsageError(errors.New(
-				`--bootstrap is missing; use the listen address from the sidecar's "ready" log line`))
-		}
-		addrs = net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port)
-	}
-	k, err := ConnectWithFile(ctx, c, "--bootstrap", addrs)
-	if err == nil {
-		k.AdminAddr = config.Admin.Admin
-	}
-	return k, err
 }
 
 // WrapErr adds the client's address and the failed operation to err.

@@ -9,13 +9,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
-	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
-	"github.com/twmb/franz-go/pkg/kfake"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestRefusedConnectionsNameThePortsToForward(t *testing.T) {
-	closed, err := loopback.Reserve(2)
+	closed, err := loopback.Reserve(1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,30 +25,4 @@ func TestRefusedConnectionsNameThePortsToForward(t *testing.T) {
 	expect(adminError(hostnet.Host{}, "127.0.0.1:19091", syscall.ECONNREFUSED), "19091")
 	_, err = Connect(t.Context(), memnet.Net(t), "--bootstrap", fmt.Sprint("127.0.0.1:", closed), nil)
 	expect(err, fmt.Sprint(closed))
-
-	sidecar := kfake.MustCluster(kfake.NumBrokers(1))
-	defer sidecar.Close()
-	sidecar.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
-		sidecar.KeepControl()
-		resp := req.ResponseKind().(*kmsg.MetadataResponse)
-		resp.Brokers = []kmsg.MetadataResponseBroker{
-			{NodeID: 1, Host: "127.0.0.1", Port: int32(closed + 1)}, {Host: "127.0.0.1", Port: int32(closed)},
-		}
-		return resp, nil, true
-	})
-	sidecar.ControlKey(int16(kmsg.IncrementalAlterConfigs), func(req kmsg.Request) (kmsg.Response, error, bool) {
-		sidecar.KeepControl()
-		resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
-		resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ErrorMessage: new(`{"body": {}}`)}}
-		return resp, nil, true
-	})
-	addr := sidecar.ListenAddrs()[0]
-	k, err := Connect(t.Context(), memnet.Net(t), "--bootstrap", addr, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer k.Close()
-	k.AdminAddr = "127.0.0.1:19091"
-	_, _, err = k.Groups(t.Context(), nil)
-	expect(err, fmt.Sprintf("19091 %s %d %d", settings.PortOf(addr), closed, closed+1))
 }

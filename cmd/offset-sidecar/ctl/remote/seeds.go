@@ -99,3 +99,6 @@ func (s *seedList) clone() *seedList {
 	defer s.mu.Unlock()
 	return &seedList{addrs: s.addrs, opts: s.opts, current: s.current}
 }
+
+// Seed returns the address of the seed in use.
+func (c *Client) Seed() string { return c.seeds.clone().current }

@@ -1,6 +1,10 @@
-package remote
+package sidecars
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
+)
 
 func TestDescribeOwner(t *testing.T) {
 	for _, c := range []struct{ state, want string }{
@@ -10,13 +14,10 @@ func TestDescribeOwner(t *testing.T) {
 		{"adopting, waits for worker-7", "migrating to the sidecars, waiting for worker-7"},
 		{"writing", "migrating to the upstream cluster (step: writing offsets)"},
 		{"vacating", "migrating to the upstream cluster (step: releasing the claim)"},
-		{
-			"returning, as it commits in transactions",
-			"migrating to the upstream cluster (step: revoking partitions) because it commits offsets in transactions",
-		},
+		{"returning", "migrating to the upstream cluster (step: revoking partitions)"},
 		{"some future state", "some future state"},
 	} {
-		if got := DescribeOwner(c.state); got != c.want {
+		if got := DescribeOwner(command.ParseOwnership(&c.state)); got != c.want {
 			t.Errorf("describeOwner(%q) = %q, want %q", c.state, got, c.want)
 		}
 	}
