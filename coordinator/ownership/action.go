@@ -124,6 +124,9 @@ type UpstreamGroup struct {
 	Members []string // the client id and host of each member other than this cluster's placeholder
 	Waiting []string // replaces Members if that placeholder keeps them from reading; omits other placeholders
 
+	// WaitingInstances has the instance ids of the static members among Waiting, by member id.
+	WaitingInstances map[string]string
+
 	HadMembers        bool // set only for a classic group
 	HasClassicMembers bool // set only for a KIP-848 group
 	ReadDenied        bool // the sidecars may describe it, but lack the READ ACL; not set for share and streams groups

@@ -146,6 +146,7 @@ func (m *Machine) noteClaim(e *entry, g *UpstreamGroup) {
 		m.status.ClaimsLost++
 		m.lapse(e)
 	}
+	m.replaceStaticMembers(e, g)
 	e.claim.noteDescription(g, m.now)
 }
 

@@ -49,9 +49,10 @@ type claim struct {
 	retryAt     time.Time // when to try again after that
 
 	// The last Read.
-	holderID    string   // the placeholder's member id
-	waiting     []string // the direct consumers that it keeps from reading
-	classicOnly bool     // the upstream cluster lacks KIP-848; known only if any are waiting
+	holderID    string            // the placeholder's member id
+	waiting     []string          // the direct consumers that it keeps from reading
+	instances   map[string]string // of the static ones among them, by member id
+	classicOnly bool              // the upstream cluster lacks KIP-848; known only if any are waiting
 
 	// Reasons to claim a group that has never had a member (memberless.go).
 	wantedUntil time.Time // members are about to join
@@ -116,6 +117,7 @@ func (c *claim) noteLeft(budget *claimBudget, now time.Time) {
 	c.leftover = false
 	c.holderID = ""
 	c.waiting = nil
+	c.instances = nil
 	if c.isHeld() {
 		c.becomeUnclaimed(budget, now)
 	}
@@ -125,6 +127,7 @@ func (c *claim) noteLeft(budget *claimBudget, now time.Time) {
 func (c *claim) yieldToUpstream(budget *claimBudget, now time.Time) {
 	c.becomeUnclaimed(budget, now)
 	c.waiting = nil
+	c.instances = nil
 }
 
 // inherit assumes that the previous active sidecar has left its placeholder in the group. Its last heartbeat may have
@@ -168,6 +171,7 @@ func (c *claim) noteDescription(g *UpstreamGroup, now time.Time) {
 
 	c.holderID = g.HolderID
 	c.waiting = g.Waiting
+	c.instances = g.WaitingInstances
 	c.protocol = cmp.Or(g.Protocol, c.protocol)
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -118,10 +119,28 @@ func (m *Machine) noteRebalance(e *entry, a *Action) {
 	m.finishCheck(e, a)
 	e.claim.rebalancing = true
 
-	// A Read shows who it was. During a handover that makes no difference.
-	if m.Owner(e.id).Phase == Local {
+	// A Read shows who it was. During a handover, that matters only if it may replace a member.
+	phase := m.Owner(e.id).Phase
+	if phase == Local || (phase == Returning && m.state.HasStaticMembers(e.id)) {
 		m.invalidate(e)
 	}
+}
+
+// replaceStaticMembers lets each direct consumer that has joined since the last Read replace the static member with its
+// instance id, as it would on Kafka (KIP-345). If the disk is full, that member's session expires instead.
+func (m *Machine) replaceStaticMembers(e *entry, g *UpstreamGroup) {
+	var joined []string
+	for member, instance := range g.WaitingInstances {
+		if _, isKnown := e.claim.instances[member]; !isKnown {
+			joined = append(joined, instance)
+		}
+	}
+	if len(joined) == 0 {
+		return
+	}
+
+	slices.Sort(joined)
+	m.edit(func(ed group.Editor) { ed.RemoveInstances(e.id, joined) })
 }
 
 // wantsHandover reports whether direct consumers wait for a Local group, and only late members could prevent its

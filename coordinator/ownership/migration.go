@@ -39,6 +39,9 @@ func (m *Machine) setOwner(e *entry, owner Owner) bool {
 		if owner.Phase.IsUpstream() {
 			ed.DeleteBases(e.id)
 		}
+		if owner.Phase == Returning {
+			ed.RemoveAbsentMembers(e.id)
+		}
 	})
 	if stored {
 		m.enterPhase(e, owner)

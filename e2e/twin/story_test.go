@@ -22,7 +22,7 @@ const (
 	quietRecords   = 10
 )
 
-var kinds = []string{"eager", "cooperative", "kip848", "static", "assign", "transactional"}
+var kinds = []string{"eager", "cooperative", "kip848", "static", "assign", "transactional", "static848"}
 
 type story struct {
 	library, kind string
@@ -71,7 +71,7 @@ func (s story) has(verbs ...string) bool {
 
 // hasStableNames reports whether a pod must stop before its replacement starts, as in a StatefulSet.
 func (s story) hasStableNames() bool {
-	return s.kind == "static" || s.kind == "assign" || s.kind == "transactional"
+	return strings.HasPrefix(s.kind, "static") || s.kind == "assign" || s.kind == "transactional"
 }
 
 func (s story) isAged() bool { return s.has("age") }

@@ -37,6 +37,15 @@ var stories = map[string]string{
 	"crash-loop":         `librdkafka eager 3; start; settle; crash 0; wait 5; crash 0; wait 5; crash 0`,
 	"majority-lost":      `franz-go kip848 3; start; settle; wait 5; lose 0 1; wait 20; start 0 1`,
 
+	// franz-go is missing for KIP-848, because Kafka rejects the leave of its static members.
+	"static-rollback-franz":      `franz-go static 3; start; settle; roll direct`,
+	"static-rollback-java":       `java static 3; start; settle; roll direct`,
+	"static-rollback-librdkafka": `librdkafka static 3; start; settle; roll direct`,
+	"static-rollback-late": `franz-go static 3; start; settle; terminate 0 1; wait 4; start direct 0
+		wait 6; start direct 1`,
+	"static848-rollback-java":       `java static848 3; start; settle; roll direct`,
+	"static848-rollback-librdkafka": `librdkafka static848 3; start; settle; roll direct`,
+
 	"frozen-and-paused": `librdkafka eager 3; start; settle; wait 15; freeze 0; diagnose; pause 0; settle; await-probe 0
 		crash 0; wait 5; resume`,
 	"frozen-and-stray": `librdkafka kip848 3; start; settle; wait 15; freeze 0; wait 1; start direct 3; wait 60

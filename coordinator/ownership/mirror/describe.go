@@ -33,6 +33,7 @@ func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.U
 
 	var holderHasPartitions, othersHavePartitions bool
 	var directConsumers []string
+	instances := map[string]string{}
 	for _, member := range described.Members {
 		name := memberName(member, m.Config.Self)
 		if ours, inherited := m.isOurPlaceholder(ctx, a, member); ours {
@@ -52,8 +53,12 @@ func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.U
 		if lookup.IsPlaceholder(member.Instance) {
 			g.OtherClaims++
 			g.OtherCluster = clusterOf(member)
-		} else {
-			directConsumers = append(directConsumers, name)
+			continue
+		}
+
+		directConsumers = append(directConsumers, name)
+		if member.Instance != nil {
+			instances[member.ID] = *member.Instance
 		}
 	}
 
@@ -68,6 +73,7 @@ func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.U
 	othersCameFirst := othersHavePartitions && !holderHasPartitions
 	if g.HasOwnPlaceholder() && !othersCameFirst {
 		g.Waiting = directConsumers
+		g.WaitingInstances = instances
 		g.Members = nil
 		g.MemberIDs = nil
 	}

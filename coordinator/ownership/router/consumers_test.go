@@ -78,7 +78,13 @@ func (c *fleetMember) runConsumer() {
 	}
 	c.commit()
 	c.release(nil)
+	if c.isKilled.Load() {
+		return
+	}
 	leave := coordinatortest.ShortHeartbeat(c.memberID, -1)
+	if c.keepsPlace.Load() {
+		leave.MemberEpoch = group.StaticLeaveEpoch
+	}
 	leave.InstanceID = c.instance()
 	c.send(leave)
 }

@@ -33,6 +33,7 @@ type fleet struct {
 	members      []*fleetMember
 
 	rebalanceTimeout time.Duration // of its members; 20 s if zero
+	sessionTimeout   time.Duration // of its classic members; 10 s if zero
 
 	illegalGenerations int // responses to classic members, which then lose their partitions without a commit
 
@@ -77,6 +78,8 @@ type fleetMember struct {
 	hangs        atomic.Bool   // it ignores new assignments and rebalances
 	pollsOnce    atomic.Bool   // a KIP-848 member that hangs applies its assignment once
 	stalls       atomic.Bool   // it processes no records
+	isKilled     atomic.Bool   // it does not leave when it stops
+	keepsPlace   atomic.Bool   // a static KIP-848 member leaves only for now
 	disconnected chan struct{} // full while the member is disconnected
 }
 
@@ -152,6 +155,9 @@ func (c *fleetMember) run() {
 	}
 	c.commit()
 	c.release(nil)
+	if c.isKilled.Load() {
+		return
+	}
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	leave.Version, leave.Group, leave.MemberID = 3, "g", c.memberID
 	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: c.memberID, InstanceID: c.instance()}}
@@ -169,7 +175,8 @@ func (c *fleetMember) instance() *string {
 func (c *fleetMember) join() (assigned []int32, ok bool) {
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Version, join.Group, join.ProtocolType, join.MemberID = 5, "g", "consumer", c.memberID
-	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis, join.InstanceID = 10000, c.rebalanceMillis(), c.instance()
+	join.SessionTimeoutMillis = int32(cmp.Or(c.sessionTimeout, 10*time.Second).Milliseconds())
+	join.RebalanceTimeoutMillis, join.InstanceID = c.rebalanceMillis(), c.instance()
 	subscription := kmsg.NewConsumerMemberMetadata()
 	subscription.Version, subscription.Topics, subscription.Generation = 2, []string{"orders"}, c.generation
 	if len(c.owned) > 0 {

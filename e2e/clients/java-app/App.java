@@ -26,12 +26,12 @@ public class App {
     p.put("bootstrap.servers", args[1]);
     p.put("group.id", args[4]);
     p.put("enable.auto.commit", "false");
-    p.put("group.protocol", kind.equals("kip848") ? "consumer" : "classic");
+    p.put("group.protocol", kind.endsWith("848") ? "consumer" : "classic");
     String session = System.getenv("E2E_SESSION_MS");
     if (session != null) p.put("session.timeout.ms", session);
     switch (kind) {
       case "cooperative" -> p.put("partition.assignment.strategy", CooperativeStickyAssignor.class.getName());
-      case "static" -> p.put("group.instance.id", id);
+      case "static", "static848" -> p.put("group.instance.id", id);
       case "transactional" -> p.put("transactional.id", id);
     }
     var commands = new ConcurrentLinkedQueue<String>();

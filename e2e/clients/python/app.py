@@ -41,6 +41,7 @@ def run(bootstrap: str, source: str, target: str, group: str, kind: str, name: s
         "cooperative": {"partition.assignment.strategy": "cooperative-sticky"},
         "kip848": {"group.protocol": "consumer"},
         "static": {"group.instance.id": name},
+        "static848": {"group.instance.id": name, "group.protocol": "consumer"},
     }.get(kind, {})
     if session := os.environ.get("E2E_SESSION_MS"):
         settings["session.timeout.ms"] = session
