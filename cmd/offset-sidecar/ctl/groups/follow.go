@@ -37,6 +37,7 @@ type liveSeek struct {
 	// state is the last one received. It is outdated if lastPollFailed is set.
 	state          *group.Description
 	lastPollFailed bool
+	owners         map[group.Partition]*group.MemberName // in state
 	// subscribedAt is when each topic was last seen to have a subscriber.
 	subscribedAt map[string]time.Time
 	// working has the ids of the members that have committed in a partition of this seek.
@@ -55,6 +56,7 @@ func newLiveSeek(
 ) *liveSeek {
 	s := &liveSeek{progress: output, cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
 	s.working = map[string]bool{}
+	s.owners = ownersIn(state)
 	s.stalled = addStalled(&s.cmd, state)
 	s.members = newMemberWatch(state, &s.cmd)
 
@@ -66,7 +68,7 @@ func newLiveSeek(
 		if target.OnlyForward {
 			target.Offset = max(target.Offset, from)
 		}
-		seek := newPartitionSeek(target, from, ownerOf(state, partition))
+		seek := newPartitionSeek(target, from, s.owners[partition])
 		s.partitions = append(s.partitions, seek)
 
 		// A rewind that is not written yet is replaced by this seek.
@@ -185,6 +187,7 @@ func (s *liveSeek) refresh(ctx context.Context, client *sidecars.Client) {
 // taken another step.
 func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 	s.state = state
+	s.owners = ownersIn(state)
 	s.members.observe(state)
 	s.noteWorking()
 	if removed := state.Control.Removed; len(removed) > 0 {
@@ -203,7 +206,7 @@ func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 			p.fail("a newer seek has replaced this one; see 'offset-sidecar groups describe " +
 				phrase.GroupArgs(s.group) + "'")
 		default:
-			taken := p.advance(reported, ownerOf(state, p.id()))
+			taken := p.advance(reported, s.owners[p.id()])
 			for _, step := range taken {
 				takenBy[step] = append(takenBy[step], phrase.Partition(p.Topic, p.Partition))
 			}

@@ -13,10 +13,11 @@ import (
 func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
 	var affected []group.MemberName
 	hasEager := false
+	covered := coverageOf(withheld)
 	for i := range d.Members {
 		m := &d.Members[i]
 		hasEager = hasEager || mayBeEager(d, m)
-		if mayBeEager(d, m) || ownsAny(m, withheld) {
+		if mayBeEager(d, m) || ownsAny(m, covered) {
 			affected = append(affected, m.MemberName)
 		}
 	}
@@ -31,16 +32,16 @@ func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
 		phrase.Fprintf(out, "This affects %d of %s: %s.\n", len(affected), members, names)
 	}
 
-	if hasEager || keepsAnyPartition(d, withheld) {
+	if hasEager || keepsAnyPartition(d, covered) {
 		phrase.Fprintf(out, "%s\n", rebalanceEffect(d, hasEager))
 	}
 }
 
 // keepsAnyPartition reports whether a member of a group has a partition that is not withheld.
-func keepsAnyPartition(d *group.Description, withheld []group.Target) bool {
+func keepsAnyPartition(d *group.Description, withheld coverage) bool {
 	for i := range d.Members {
 		for _, owned := range d.Members[i].Partitions {
-			isKept := func(index int32) bool { return !anyCovers(withheld, owned.Topic, index) }
+			isKept := func(index int32) bool { return !withheld.has(owned.Topic, index) }
 			if slices.ContainsFunc(owned.Partitions, isKept) {
 				return true
 			}
@@ -80,10 +81,10 @@ func mayBeEager(d *group.Description, m *group.MemberDescription) bool {
 }
 
 // ownsAny reports whether one of the targets includes a partition of a member.
-func ownsAny(m *group.MemberDescription, targets []group.Target) bool {
+func ownsAny(m *group.MemberDescription, targets coverage) bool {
 	for _, owned := range m.Partitions {
 		for _, index := range owned.Partitions {
-			if anyCovers(targets, owned.Topic, index) {
+			if targets.has(owned.Topic, index) {
 				return true
 			}
 		}

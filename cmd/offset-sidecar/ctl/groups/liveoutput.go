@@ -53,9 +53,10 @@ func (s *liveSeek) printPlan(ctx context.Context, k *remote.Kafka, from origin) 
 // replacesUnsettledSeek reports whether an earlier seek in one of the partitions has yet to store its target or a
 // deferred commit. The committed offset is then about to change.
 func (s *liveSeek) replacesUnsettledSeek() bool {
+	targets := coverageOf(s.cmd.Targets)
 	return slices.ContainsFunc(s.state.Control.Seeks, func(earlier group.Seek) bool {
 		isUnsettled := earlier.Phase == group.Withheld || earlier.Deferred != 0
-		return isUnsettled && anyCovers(s.cmd.Targets, earlier.Topic, earlier.Partition)
+		return isUnsettled && targets.has(earlier.Topic, earlier.Partition)
 	})
 }
 

@@ -9,16 +9,17 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// ownerOf returns the member to which a partition is assigned, or nil.
-func ownerOf(d *group.Description, p group.Partition) *group.MemberName {
-	for i := range d.Members {
+// ownersIn returns the member to which each partition is assigned.
+func ownersIn(d *group.Description) map[group.Partition]*group.MemberName {
+	owners := map[group.Partition]*group.MemberName{}
+	for i := range slices.Backward(d.Members) {
 		for _, t := range d.Members[i].Partitions {
-			if t.Topic == p.Topic && slices.Contains(t.Partitions, p.Index) {
-				return &d.Members[i].MemberName
+			for _, index := range t.Partitions {
+				owners[group.Partition{Topic: t.Topic, Index: index}] = &d.Members[i].MemberName
 			}
 		}
 	}
-	return nil
+	return owners
 }
 
 // subscribedTopics returns, sorted, the topics that the members name in their subscriptions.

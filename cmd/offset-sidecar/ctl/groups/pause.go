@@ -385,8 +385,9 @@ func (p *pauseChange) hasTakenEffect(d *group.Description) bool {
 	}
 
 	// A partition whose subscribers have all left will not get an owner.
+	owners := ownersIn(d)
 	awaitsOwner := func(partition group.Partition) bool {
-		return hasSubscriber(d, partition.Topic) && !isHeldBack(d, partition) && ownerOf(d, partition) == nil
+		return hasSubscriber(d, partition.Topic) && !isHeldBack(d, partition) && owners[partition] == nil
 	}
 	return !slices.ContainsFunc(p.resumed, awaitsOwner)
 }

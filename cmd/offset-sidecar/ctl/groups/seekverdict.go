@@ -65,7 +65,7 @@ func (s *liveSeek) noteWorking() {
 		if seek.Command != s.cmd.ID || seek.Phase != group.Committed {
 			continue
 		}
-		if owner := ownerOf(s.state, partitionOf(seek.Target)); owner != nil {
+		if owner := s.owners[partitionOf(seek.Target)]; owner != nil {
 			s.working[owner.ID] = true
 		}
 	}
@@ -124,7 +124,7 @@ func (s *liveSeek) whyPending(p *partitionSeek) string {
 			"restart it if it is blocked. It may also commit rarely"
 	case len(waiting) > 0:
 		return "the group still waits for " + memberNames(waiting) + "; restart any that is blocked. The seek continues"
-	case p.Phase == group.Written && ownerOf(s.state, p.id()) != nil:
+	case p.Phase == group.Written && s.owners[p.id()] != nil:
 		return "the offset is written, but " + p.ownerName() + " has not fetched it; restart it"
 	}
 	return "the group is still rebalancing; see 'offset-sidecar groups explain " + phrase.GroupArgs(s.group) +

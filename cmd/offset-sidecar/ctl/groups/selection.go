@@ -43,6 +43,12 @@ func (s selection) covers(topic string, partition int32) bool {
 	return len(s) == 0 || anyCovers(s, topic, partition)
 }
 
+// matcher returns covers for many calls on a selection that may name every partition.
+func (s selection) matcher() func(group.Partition) bool {
+	covered := coverageOf(s)
+	return func(p group.Partition) bool { return len(s) == 0 || covered.has(p.Topic, p.Index) }
+}
+
 // topics returns the named topics in order, each once.
 func (s selection) topics() []string {
 	var names []string
@@ -55,9 +61,13 @@ func (s selection) topics() []string {
 
 // unmatched returns the targets that cover none of the partitions.
 func (s selection) unmatched(partitions []group.Partition) selection {
-	return slices.DeleteFunc(slices.Clone(s), func(t group.Target) bool {
-		return slices.ContainsFunc(partitions, func(p group.Partition) bool { return covers(t, p.Topic, p.Index) })
-	})
+	isMatched := map[group.Partition]bool{}
+	for _, p := range partitions {
+		for _, target := range targetsOver(p) {
+			isMatched[target] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(s), func(t group.Target) bool { return isMatched[coveredBy(t)] })
 }
 
 // topicArgs returns the --topic flags for targets. Each starts with a space.
@@ -103,6 +113,35 @@ func covers(t group.Target, topic string, partition int32) bool {
 // anyCovers reports whether one of the targets includes a partition.
 func anyCovers(targets []group.Target, topic string, partition int32) bool {
 	return slices.ContainsFunc(targets, func(t group.Target) bool { return covers(t, topic, partition) })
+}
+
+// coverage is anyCovers for targets that may be as many as the partitions.
+type coverage map[group.Partition]bool
+
+func coverageOf(targets []group.Target) coverage {
+	c := coverage{}
+	for _, t := range targets {
+		c[coveredBy(t)] = true
+	}
+	return c
+}
+
+func (c coverage) has(topic string, partition int32) bool {
+	over := targetsOver(group.Partition{Topic: topic, Index: partition})
+	return c[over[0]] || c[over[1]] || c[over[2]]
+}
+
+// coveredBy returns the key of a target in a coverage.
+func coveredBy(t group.Target) group.Partition {
+	if t.Topic == "" {
+		return group.Partition{}
+	}
+	return partitionOf(t)
+}
+
+// targetsOver returns the keys of the targets that include a partition: itself, its topic and the whole group.
+func targetsOver(p group.Partition) [3]group.Partition {
+	return [3]group.Partition{p, {Topic: p.Topic, Index: group.AllPartitions}, {}}
 }
 
 func partitionOf(t group.Target) group.Partition {

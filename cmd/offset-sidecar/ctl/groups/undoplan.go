@@ -139,9 +139,10 @@ func (p *undoPlan) useKafka(partition group.Partition) {
 
 // currentPartitions returns the selected partitions that have an offset now.
 func (p *undoPlan) currentPartitions(q *historyQuery) (partitions []group.Partition) {
+	isSelected := q.topics.matcher()
 	for _, o := range p.current.Sorted() {
-		if q.topics.covers(o.Topic, o.Partition) {
-			partitions = append(partitions, group.Partition{Topic: o.Topic, Index: o.Partition})
+		if partition := (group.Partition{Topic: o.Topic, Index: o.Partition}); isSelected(partition) {
+			partitions = append(partitions, partition)
 		}
 	}
 	return partitions
@@ -168,10 +169,11 @@ func (p *undoPlan) partitionsIn(states ...pastState) (partitions []group.Partiti
 func addKafkaHistory(
 	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, q *historyQuery, p *undoPlan,
 ) error {
+	isSelected := q.topics.matcher()
 	isWanted := func(partition group.Partition) bool {
 		// Through a sidecar, that name means the sidecars' own log, whose offsets are never mirrored.
 		isSidecarsLog := partition.Topic == group.OffsetsTopic && p.server.Kind != sidecars.Broker
-		return q.selects(partition) && !isSidecarsLog
+		return isSelected(partition) && !isSidecarsLog
 	}
 
 	return readKafkaHistory(ctx, c, client, q, p.local, func(log *offsetslog.Log) error {
