@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -21,23 +22,22 @@ import (
 // maxHistoryRows limits the commit history in text output.
 const maxHistoryRows = 1000
 
-// showHistory handles GET /history/G, which lists commits newest first. ?topic=, ?partition= and ?since= (RFC 3339)
-// filter them.
+// showHistory handles GET /history/G, which lists commits newest first. ?topic=, ?partition=, ?since= and ?until=
+// (RFC 3339) filter them.
 func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	id, ok := groupParam(w, r)
 	if !ok {
 		return
 	}
 	query := r.URL.Query()
-	partition, since := int64(-1), time.Time{}
+	partition := int64(-1)
 	var err error
 	if text := query.Get("partition"); text != "" {
 		partition, err = strconv.ParseInt(text, 10, 32)
 	}
-	if text := query.Get("since"); text != "" && err == nil {
-		since, err = time.Parse(time.RFC3339, text)
-	}
-	if err != nil {
+	since, sinceErr := parseTimeParam(query.Get("since"), time.Time{})
+	until, untilErr := parseTimeParam(query.Get("until"), time.Time{})
+	if err := errors.Join(err, sinceErr, untilErr); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
@@ -46,6 +46,7 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	history, err := s.probe.History(ctx, id)
 	if err == nil {
 		history.Filter(since, group.Target{Topic: query.Get("topic"), Partition: int32(partition)})
+		history.EndAt(until)
 	}
 	s.respond(w, r, history, err, func(w io.Writer) {
 		// The JSON keeps these commits, because 'groups undo' reads it.
@@ -138,7 +139,8 @@ func writeCommits(w io.Writer, history *lag.CommitHistory) error {
 			phrase.ExactTime(c.At), c.Topic, c.Partition, offset, formatDistance(&c), noteOn(&c), metadata)
 	}
 	if len(changes) > maxHistoryRows {
-		phrase.Fprintf(t, "and %d more\n", len(changes)-maxHistoryRows+history.More)
+		next := phrase.TimeArg(changes[maxHistoryRows].At.Local())
+		phrase.Fprintf(t, "and %d more; continue with --until %s\n", len(changes)-maxHistoryRows+history.More, next)
 	}
 	return t.Flush()
 }

@@ -46,6 +46,7 @@ func (c *Coordinator) serveReport(r *Request) {
 	var all *report.List
 	var owner ownership.Owner
 	events := c.state.Lookup(group.EventsRecord, req.Resources[0].ResourceName) // decoded off the loop
+	releases := c.state.Lookup(group.ReleasesRecord, req.Resources[0].ResourceName)
 	switch resource := &req.Resources[0]; {
 	case resource.ConfigNames[0] == api.HistoryConfig: // read below
 		owner = c.ownership.Owner(resource.ResourceName)
@@ -74,6 +75,7 @@ func (c *Coordinator) serveReport(r *Request) {
 			var history *lag.CommitHistory
 			history, err = lag.ReadCommitHistory(c.log, resource.ResourceName)
 			history.AddEvents(group.DecodeEvents(events))
+			history.AddReleases(group.DecodeReleases(releases))
 			history.Upstream = owner.Phase != ownership.Local || owner.Transactional()
 			history.Transactional = owner.Transactional()
 			value = history

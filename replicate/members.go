@@ -263,6 +263,15 @@ func (n *Node) Members() []MemberInfo {
 	return all
 }
 
+// RevisionOf returns the --revision of a peer, or false if gossip has not reported that peer.
+func (n *Node) RevisionOf(node string) (revision string, isKnown bool) {
+	if n.membership == nil {
+		return "", false
+	}
+	member, isKnown := n.membership.gossip.Member(node)
+	return member.Tags[gossip.TagRevision], isKnown
+}
+
 // addReplicaInfo merges the leader's replication progress into members.
 func addReplicaInfo(members []MemberInfo, replicas []replicaStatus) {
 	for _, r := range replicas {

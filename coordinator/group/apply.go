@@ -111,7 +111,8 @@ func (s *State) Record(key []byte) []byte {
 			return e.value
 		}
 		return nil
-	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents, keyGap, keyRecovery, keyDenial, keyRewinds:
+	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents, keyGap, keyRecovery, keyDenial, keyRewinds,
+		keyReleases:
 		return s.table(RecordKind(k.keyType))[string(k.group)]
 	case keyBase:
 		return s.bases[string(k.group)][Partition{string(k.topic), k.partition}]
@@ -147,7 +148,8 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	switch k.keyType {
 	case keySession:
 		previous = s.sessions.swap(k.session, value)
-	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents, keyGap, keyRecovery, keyDenial, keyRewinds:
+	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents, keyGap, keyRecovery, keyDenial, keyRewinds,
+		keyReleases:
 		previous = swapIn(s.table(RecordKind(k.keyType)), string(k.group), value)
 	case keyBase:
 		previous = s.bases.swap(k, value)

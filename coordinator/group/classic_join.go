@@ -394,6 +394,7 @@ func (s *State) removeMember(c *classicGroup, m *member) {
 	s.dismissSuccessor(m)
 	s.timers.cancel(&m.sessionTimer)
 	c.remove(m)
+	s.checkReleases(c.group.id)
 	if m.slot == 0 {
 		return
 	}

@@ -146,6 +146,7 @@ func (g *consumerGroup) putMember(s *State, m *consumerMember) {
 func (g *consumerGroup) removeAndDelete(s *State, m *consumerMember) {
 	m.cancelTimers(s)
 	delete(g.byID, m.id)
+	s.checkReleases(g.group.id)
 	g.unindexProfile(m)
 	g.unindexAssignment(m)
 

@@ -35,6 +35,7 @@ const (
 	keyRecovery     int16 = 1019
 	keyDenial       int16 = 1020
 	keyRewinds      int16 = 1021
+	keyReleases     int16 = 1022
 )
 
 // Versions of the values that are written.
@@ -104,7 +105,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 		k.group = shortBytes(&r)
 		k.topic = shortBytes(&r)
 		k.partition = r.Int32()
-	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents, keyGap, keyDenial, keyRewinds:
+	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents, keyGap, keyDenial, keyRewinds, keyReleases:
 		k.group = shortBytes(&r)
 	case keySession:
 		k.session = r.Uuid()

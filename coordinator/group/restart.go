@@ -33,6 +33,7 @@ func (s *State) SessionClosed(id Session) {
 type connectionHistory struct {
 	sender      sender // of the last request; differs from identity once a static member has restarted elsewhere
 	connections []connectionUse
+	release     memberRelease
 }
 
 // sender identifies where a request came from: the client id, the client's host and the sidecar that received it.
@@ -49,6 +50,7 @@ type connectionUse struct {
 func (p *connectionHistory) recordRequest(s *State) {
 	c := &s.in.Client
 	p.sender = senderOf(c)
+	p.release.note(s)
 	p.connections = slices.DeleteFunc(p.connections, func(use connectionUse) bool { return use.session == c.Session })
 	if len(p.connections) == maxConnections {
 		p.connections = slices.Delete(p.connections, 0, 1)
@@ -170,6 +172,7 @@ func (s *State) takePlace(c *classicGroup, old, m *member, join parkedRequest) {
 	s.dismissSuccessor(old)
 	s.timers.cancel(&old.sessionTimer)
 	c.replace(old, m)
+	s.checkReleases(c.group.id)
 	s.resetSession(m)
 	s.putRound(c)
 	s.putGroupRecord(c.group, keyGroup, c.encode())

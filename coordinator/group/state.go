@@ -43,7 +43,7 @@ func DefaultConfig() Config {
 
 // recordTables holds the records that the State stores by name, indexed by their RecordKind minus OwnerRecord. Its
 // length must cover the highest RecordKind.
-type recordTables [keyRewinds - keyOwner + 1]map[string][]byte
+type recordTables [keyReleases - keyOwner + 1]map[string][]byte
 
 // State holds all groups and their offsets. It is not safe for concurrent use.
 type State struct {
@@ -70,6 +70,7 @@ type State struct {
 	unverified     map[string]*unverifiedCommits // by topic
 	controls       map[string]*control           // by group
 	controlChanges uint64
+	releaseChecks  releaseChecks
 
 	// State of the current Step or Tick.
 	now             time.Time
@@ -122,6 +123,7 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 	for _, id := range slices.Sorted(maps.Keys(s.groupsWithRecords)) {
 		g := s.groups[id]
 		g.records.groupType().load(s, g)
+		s.inheritReleases(g)
 	}
 
 	s.loadControls()
@@ -145,6 +147,7 @@ func (s *State) Deactivate() {
 	s.unverified = nil
 	s.controls = nil
 	s.changedControls = nil
+	s.releaseChecks = releaseChecks{}
 
 	for _, g := range s.groups {
 		g.runtime = nil

@@ -109,4 +109,7 @@ type Config struct {
 	// LocalOffsetsTopic is set if the sidecars serve their own log as OffsetsTopic. Offsets in that topic are then
 	// neither imported from nor mirrored to the upstream cluster.
 	LocalOffsetsTopic bool
+	// Revision returns the --revision of the sidecar that [Client.Via] names. isKnown is false until gossip has reported
+	// that sidecar. It must not block. If it is nil, no releases are recorded.
+	Revision func(via string) (revision string, isKnown bool)
 }

@@ -1,6 +1,7 @@
 package lag
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -15,6 +16,8 @@ type CommitHistory struct {
 	Commits []group.Commit `json:"commits"`          // newest first
 	More    int            `json:"more"`             // number of older commits omitted
 	Events  []group.Event  `json:"events,omitempty"` // newest first
+	// Releases are the releases of the application, the one that joined last first.
+	Releases []Release `json:"releases,omitempty"`
 
 	// Upstream is set if the upstream cluster now keeps the group's offsets, so that recent commits may be missing.
 	Upstream bool `json:"offsets_upstream,omitempty"`
@@ -162,14 +165,8 @@ func commitsOfMove(e *group.Event, m *group.Move, logged []*group.Commit) (added
 // partition of -1 matches any, and so does an empty list.
 func (h *CommitHistory) Filter(since time.Time, targets ...group.Target) {
 	selectsAll := len(targets) == 0 || slices.Contains(targets, group.Target{Partition: group.AllPartitions})
-	isOther := func(name string, index int32) bool {
-		return !selectsAll && !slices.ContainsFunc(targets, func(t group.Target) bool {
-			// A pause may also apply to any topic or partition.
-			topicMatches := t.Topic == "" || name == "" || t.Topic == name
-			partitionMatches := t.Partition < 0 || index < 0 || t.Partition == index
-			return topicMatches && partitionMatches
-		})
-	}
+	selected := newTargetSet(targets)
+	isOther := func(name string, index int32) bool { return !selectsAll && !selected.overlaps(name, index) }
 
 	h.Earlier = map[group.Partition]group.Commit{}
 	for _, c := range h.AsOf(since.Add(-time.Nanosecond)) {
@@ -189,6 +186,42 @@ func (h *CommitHistory) Filter(since time.Time, targets ...group.Target) {
 		}
 	}
 	h.Events = kept
+	h.Releases = ReleasesBetween(h.Releases, since, time.Time{})
+}
+
+// targetSet has the selected partitions of each topic. As in a target, "" is any topic, and -1 any partition.
+type targetSet map[string]map[int32]bool
+
+func newTargetSet(targets []group.Target) targetSet {
+	set := targetSet{}
+	for _, t := range targets {
+		if set[t.Topic] == nil {
+			set[t.Topic] = map[int32]bool{}
+		}
+		set[t.Topic][max(t.Partition, group.AllPartitions)] = true
+	}
+	return set
+}
+
+// overlaps reports whether a partition is selected. A pause may also name any topic or partition.
+func (s targetSet) overlaps(topic string, partition int32) bool {
+	has := func(partitions map[int32]bool) bool {
+		return len(partitions) > 0 && (partition < 0 || partitions[partition] || partitions[group.AllPartitions])
+	}
+	if topic == "" {
+		return slices.ContainsFunc(slices.Collect(maps.Values(s)), has)
+	}
+	return has(s[topic]) || has(s[""])
+}
+
+// EndAt removes the commits, events and releases that are newer than until, unless that is zero.
+func (h *CommitHistory) EndAt(until time.Time) {
+	if until.IsZero() {
+		return
+	}
+	h.Commits = slices.DeleteFunc(h.Commits, func(c group.Commit) bool { return c.At.After(until) })
+	h.Events = slices.DeleteFunc(h.Events, func(e group.Event) bool { return e.At.After(until) })
+	h.Releases = ReleasesBetween(h.Releases, time.Time{}, until)
 }
 
 // AsOf returns the group's offsets at the given time: the newest commit up to then in each partition, sorted by topic

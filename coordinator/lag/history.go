@@ -41,6 +41,8 @@ type History struct {
 	Trouble    string             `json:"trouble,omitempty"` // the first error from the upstream
 	// Undo is the command that rewinds the group, as the parts before and after the timestamp.
 	Undo []string `json:"undo,omitempty"`
+	// Releases are those that had members in the range, the one that joined last first.
+	Releases []Release `json:"releases,omitempty"`
 
 	mu sync.Mutex // guards Trouble during FindLag
 }
@@ -70,7 +72,7 @@ func (h *CommitHistory) Sample(since, until time.Time, step time.Duration, curre
 	}
 
 	sampled := &History{Group: h.Group, Now: h.Now, Moments: []time.Time{}, Partitions: []PartitionHistory{},
-		More: max(0, len(byPartition)-maxHistoryPartitions)}
+		More: max(0, len(byPartition)-maxHistoryPartitions), Releases: ReleasesBetween(h.Releases, since, until)}
 	if n := len(h.Commits); n > 0 {
 		sampled.Oldest = h.Commits[n-1].At
 	}

@@ -353,6 +353,9 @@ func (g *Pool) preferred(a, b Member) bool {
 // Members returns all members, including this node, ordered by ID. The caller must not modify the slice or its maps.
 func (g *Pool) Members() []Member { return g.view.Load().members }
 
+// Member returns the member with this node id, whether or not it is alive.
+func (g *Pool) Member(node string) (Member, bool) { return g.view.Load().find(node) }
+
 // Changed returns a channel that is closed when the member list changes. Call it before Members.
 func (g *Pool) Changed() <-chan struct{} { return g.view.Load().changed }
 

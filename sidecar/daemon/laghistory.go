@@ -33,12 +33,8 @@ func (s *Sidecar) lagHistory(
 
 // undoCommand returns the local command line that restores a group's offsets, in two parts. The time goes between them.
 func undoCommand(id, listen, admin string) []string {
-	command := "offset-sidecar groups undo"
-	listen, admin = dialAddr(listen), dialAddr(admin)
-	if listen != settings.DefaultOf("listen") || admin != settings.DefaultOf("admin") {
-		command += " --bootstrap " + listen + " --admin " + admin
-	}
-	return []string{command + " --to", phrase.GroupArgs(id)}
+	command := phrase.NewCommand("groups", "undo").With(undoFlags(listen, admin)...).With("--to")
+	return []string{command.String(), phrase.GroupArgs(id)}
 }
 
 // hintCommand matches the commands in hints that connect to a sidecar.

@@ -351,5 +351,6 @@ func (s *Sidecar) commitHistory(ctx context.Context, id string) (*lag.CommitHist
 		return nil, fmt.Errorf("%w with commits in the sidecars: %q%s %s",
 			admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, names), "."), note)
 	}
+	history.SuggestUndos(undoFlags(s.Addr(), addrOf(s.adminListener)))
 	return history, nil
 }

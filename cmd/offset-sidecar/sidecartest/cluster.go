@@ -97,6 +97,9 @@ func (c *Cluster) AddPod() *Pod {
 	return p
 }
 
+// AddFlags adds flags for the sidecars that start from now on.
+func (c *Cluster) AddFlags(flags ...string) { c.flags = append(c.flags, flags...) }
+
 // Running returns the pods whose sidecar runs.
 func (c *Cluster) Running() []*Pod {
 	return slices.DeleteFunc(slices.Clone(c.Pods), func(p *Pod) bool { return p.Sidecar == nil })

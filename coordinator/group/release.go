@@ -1,0 +1,266 @@
+package group
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+)
+
+// The releases record says when each release of a group's application first joined and last left. Requests only note
+// their member's release. A timer then updates the record, so that a heartbeat never waits for replication.
+
+const (
+	maxReleases       = 32  // per group
+	maxReleaseUpdates = 256 // groups per Tick
+)
+
+// ReleasesRecord holds the releases of the group that it is named after.
+const ReleasesRecord = RecordKind(keyReleases)
+
+// ReleaseSource is where the name of a release comes from.
+type ReleaseSource string
+
+// The sources of a release's name.
+const (
+	FromRevision ReleaseSource = "revision"  // the --revision of the members' sidecars
+	FromClientID ReleaseSource = "client_id" // without one, their client ids, with a * for each part that varies
+)
+
+// ReleaseID identifies a release within its group.
+type ReleaseID struct {
+	Name   string        `json:"name"`   // its --revision, or else its members' client id with a * for each part that varies
+	Source ReleaseSource `json:"source"` // revision or client_id
+}
+
+// Release is a version of the application whose members have been in a group.
+type Release struct {
+	ReleaseID
+	// Joined is when its first member joined. None of its commits has an earlier time.
+	Joined time.Time `json:"joined"`
+	// Left is when its last member was found gone. It is unset while the release has members.
+	Left time.Time `json:"left,omitzero"`
+	// JoinedEarlier is set if it was already running when the sidecars first saw it.
+	JoinedEarlier bool `json:"joined_earlier,omitempty"`
+	// IncludesOthers is set if the entry also stands for later releases, which did not fit into the list.
+	IncludesOthers bool `json:"includes_others,omitempty"`
+}
+
+// DecodeReleases returns the releases in the value of a ReleasesRecord, in the order in which they first joined.
+func DecodeReleases(value []byte) (releases []Release) {
+	decodeJSON(value, &releases)
+	return releases
+}
+
+// memberRelease is what this activation knows about a member's release.
+type memberRelease struct {
+	id    ReleaseID // zero until the member has sent a request through a sidecar whose revision is known
+	since time.Time // of its first request from this origin
+	from  origin
+
+	isInherited bool // it was consuming before this activation could see it
+	isFirst     bool // its release was added to the record because of this member
+}
+
+// origin is a client together with one run of its sidecar.
+type origin struct {
+	sender
+	sidecarStarted int64
+}
+
+// note updates a member's release from the request of the current Step.
+func (m *memberRelease) note(s *State) {
+	if s.cfg.Revision == nil {
+		return
+	}
+
+	client := &s.in.Client
+	if from := (origin{senderOf(client), client.Session.started()}); m.since.IsZero() || m.from != from {
+		_, isNew := api.Joins(s.in.Request)
+		wasUnseen := m.isInherited && m.since.IsZero() && !isNew
+		*m = memberRelease{since: s.now, from: from, isInherited: wasUnseen || s.in.JustAdopted}
+	}
+
+	// Gossip can be slower than a request, so each one asks again.
+	revision, isKnown := s.cfg.Revision(client.Via)
+	id := m.id
+	switch {
+	case revision != "":
+		id = ReleaseID{revision, FromRevision}
+	case isKnown && id.Source != FromClientID:
+		id = ReleaseID{releaseOfClient(client.ID), FromClientID}
+	}
+
+	if id != m.id {
+		m.id = id
+		s.checkReleases(api.GroupsOf(s.in.Request)[0])
+	}
+}
+
+// releaseChecks holds the groups whose releases record may be out of date.
+type releaseChecks struct {
+	groups map[string]bool
+	timer  timer
+}
+
+// checkReleases makes the next Tick compare a group's releases record with its members.
+func (s *State) checkReleases(id string) {
+	if s.cfg.Revision == nil {
+		return
+	}
+
+	checks := &s.releaseChecks
+	if len(checks.groups) == 0 {
+		checks.groups = map[string]bool{}
+		checks.timer.handler = checks
+		s.timers.arm(&checks.timer, s.now, 0)
+	}
+	checks.groups[id] = true
+}
+
+func (c *releaseChecks) expire(s *State) {
+	updated := 0
+	for id := range c.groups {
+		if updated == maxReleaseUpdates {
+			s.timers.arm(&c.timer, s.now, 0)
+			return
+		}
+		s.updateReleases(id)
+		delete(c.groups, id)
+		updated++
+	}
+}
+
+// inheritReleases is called for each group that an activation loads.
+func (s *State) inheritReleases(g *group) {
+	for m := range g.memberReleases() {
+		m.isInherited = true
+	}
+	if s.Lookup(ReleasesRecord, g.id) != nil {
+		s.checkReleases(g.id)
+	}
+}
+
+// memberReleases iterates over the releases of a group's members, in no particular order. g may be nil.
+func (g *group) memberReleases() iter.Seq[*memberRelease] {
+	return func(yield func(*memberRelease) bool) {
+		switch machine := g.machine().(type) {
+		case *classicGroup:
+			for _, m := range machine.members {
+				if !yield(&m.release) {
+					return
+				}
+			}
+		case *consumerGroup:
+			for _, m := range machine.byID {
+				if !yield(&m.release) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// updateReleases brings a group's releases record up to date with its members.
+func (s *State) updateReleases(id string) {
+	releases := DecodeReleases(s.Lookup(ReleasesRecord, id))
+	now := storedTime(s.now)
+
+	running := map[ReleaseID][]*memberRelease{}
+	for m := range s.groups[id].memberReleases() {
+		running[m.id] = append(running[m.id], m)
+	}
+
+	// A member whose release is still unknown may be the last of any release.
+	_, hasUnknown := running[ReleaseID{}]
+	delete(running, ReleaseID{})
+
+	for i := range releases {
+		r := &releases[i]
+		members := running[r.ReleaseID]
+		delete(running, r.ReleaseID)
+
+		switch {
+		case len(members) > 0:
+			r.Left = time.Time{}
+
+			// An inherited member may be heard only after a new one has added their release.
+			if slices.ContainsFunc(members, isFirst) && slices.ContainsFunc(members, isInherited) {
+				r.JoinedEarlier = true
+			}
+		case r.Left.IsZero() && !hasUnknown:
+			r.Left = now
+		}
+
+		// After a failover to a sidecar with a slower clock, the release's commits would seem to precede it.
+		if r.Joined.After(now) {
+			r.Joined = now
+		}
+	}
+
+	var added []Release
+	for _, members := range running {
+		first := slices.MinFunc(members, func(a, b *memberRelease) int { return a.since.Compare(b.since) })
+		first.isFirst = true
+		added = append(added, Release{
+			ReleaseID: first.id, Joined: storedTime(first.since), JoinedEarlier: slices.ContainsFunc(members, isInherited),
+		})
+	}
+	slices.SortFunc(added, func(a, b Release) int { return cmp.Or(a.Joined.Compare(b.Joined), cmp.Compare(a.Name, b.Name)) })
+
+	var value []byte
+	if releases = trimReleases(append(releases, added...), now); len(releases) > 0 {
+		value = encodeJSON(releases)
+	}
+	Editor{s}.Put(ReleasesRecord, id, value)
+}
+
+func isFirst(m *memberRelease) bool     { return m.isFirst }
+func isInherited(m *memberRelease) bool { return m.isInherited }
+
+// storedTime returns a time with the precision of a commit's, in a form that encodes the same on every sidecar.
+func storedTime(t time.Time) time.Time { return time.UnixMilli(t.UnixMilli()).UTC() }
+
+// trimReleases drops the releases that left before the commit history starts. While too many remain, it merges one into
+// its predecessor, so that a crash loop with ever new names cannot push out its own start.
+func trimReleases(releases []Release, now time.Time) []Release {
+	releases = slices.DeleteFunc(releases, func(r Release) bool {
+		return !r.Left.IsZero() && now.Sub(r.Left) > keepEventsFor
+	})
+
+	for len(releases) > maxReleases {
+		i := releaseToMerge(releases)
+		into := &releases[i-1]
+		into.IncludesOthers = true
+		if !into.Left.IsZero() && releases[i].Left.After(into.Left) {
+			into.Left = releases[i].Left
+		}
+		releases = slices.Delete(releases, i, i+1)
+	}
+	return releases
+}
+
+// releaseToMerge returns the index of the release that has left, and had joined soonest after its predecessor. If all
+// are running, that is the newest.
+func releaseToMerge(releases []Release) int {
+	best := len(releases) - 1
+	gap := func(i int) time.Duration { return releases[i].Joined.Sub(releases[i-1].Joined) }
+	for i := len(releases) - 1; i > 0; i-- {
+		hasLeft := !releases[i].Left.IsZero()
+		if hasLeft && (releases[best].Left.IsZero() || gap(i) < gap(best)) {
+			best = i
+		}
+	}
+	return best
+}
+
+// expireOrphanedReleases deletes the releases of groups that no longer exist.
+func (s *State) expireOrphanedReleases() {
+	for id := range s.table(ReleasesRecord) {
+		if g := s.groups[id]; (g == nil || !g.exists()) && len(s.effects.Records) < maxSweepRecords {
+			Editor{s}.Put(ReleasesRecord, id, nil)
+		}
+	}
+}

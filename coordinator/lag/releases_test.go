@@ -1,0 +1,52 @@
+package lag
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// The release runs from second 100 to second 200.
+func TestUndoOfAReleaseSkipsNothingThatItMayHaveRead(t *testing.T) {
+	at := func(seconds float64) time.Time { return time.UnixMilli(1e12 + int64(seconds*1000)) }
+	commit := func(seconds float64, partition int32, offset int64) group.Commit {
+		return group.Commit{Topic: "t", Partition: partition, Offset: offset, At: at(seconds)}
+	}
+	imported := func(c group.Commit) group.Commit {
+		c.Imported = true
+		return c
+	}
+
+	for name, test := range map[string]struct {
+		commits []group.Commit
+		want    time.Time
+	}{
+		"progress":             {[]group.Commit{commit(50, 0, 10), commit(99.5, 0, 20), commit(100, 0, 30)}, at(99)},
+		"no history":           {[]group.Commit{commit(150, 0, 30)}, at(99)},
+		"a new partition":      {[]group.Commit{commit(50, 0, 10), commit(150, 1, 30)}, at(99)},
+		"a late first commit":  {[]group.Commit{commit(99.5, 0, 10), commit(150, 0, 30)}, at(99.5)},
+		"an import":            {[]group.Commit{commit(50, 0, 10), imported(commit(100, 0, 20))}, at(100)},
+		"a rewind just before": {[]group.Commit{commit(50, 0, 90), commit(99.5, 0, 5), commit(150, 0, 95)}, at(99.5)},
+		"a rewind afterward":   {[]group.Commit{commit(50, 0, 90), commit(250, 0, 5)}, at(99)},
+		"a rewind of all":      {[]group.Commit{commit(50, 0, 90), commit(150, 0, 5), commit(151, 0, 95)}, at(150)},
+		"a rewind of one": {
+			[]group.Commit{commit(10, 0, 1), commit(10, 1, 1), commit(50, 0, 90), commit(120, 1, 7), commit(150, 0, 5)},
+			at(49.999),
+		},
+		"a rewind beyond the history": {
+			[]group.Commit{commit(50, 0, 90), commit(50, 1, 1), commit(120, 1, 7), commit(150, 0, 5)}, time.Time{},
+		},
+	} {
+		slices.Reverse(test.commits)
+		h := CommitHistory{Group: "-g", Now: at(300), Commits: test.commits}
+		h.AddReleases([]group.Release{{Joined: at(100), Left: at(200)}})
+		h.SuggestUndos(nil)
+
+		r := h.Releases[0]
+		if !r.UndoTo.Equal(test.want) || (r.Undo == "") != test.want.IsZero() || (r.Undo == "") == (r.NoUndo == "") {
+			t.Errorf("%s: got %+v, want an undo to %v", name, r, test.want)
+		}
+	}
+}
