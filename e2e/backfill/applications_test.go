@@ -21,7 +21,9 @@ func TestOtherGroupGetsNothing(t *testing.T) {
 	groups, err := s.admin().ListGroups(rig.Context(t))
 	rig.Check(t, err)
 	for name := range groups {
-		if name == s.name || name == s.name+"-other" || strings.HasPrefix(name, settings.InternalGroupPrefix) {
+		// Other tests share the broker, and name their sidecar clusters like this.
+		isOtherTests := strings.HasPrefix(name, settings.InternalGroupPrefix+"test-")
+		if name == s.name || name == s.name+"-other" || (strings.HasPrefix(name, settings.InternalGroupPrefix) && !isOtherTests) {
 			t.Errorf("the worker has created group %s in Kafka", name)
 		}
 	}
