@@ -111,7 +111,7 @@ func (f *forwarder) switchTo(to activePeer) {
 	to.generation = old.generation + 1
 	f.active.Store(&to)
 	if to.node != "" {
-		// An older version sends no reports, so the previous active sidecar's must not stay in effect.
+		// The previous active sidecar's reports must not stay in effect.
 		f.proxy.backend().Coordinator.SetSilence(nil)
 		var ctx context.Context
 		ctx, f.stop = context.WithCancel(f.proxy.ctx)

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -383,35 +382,16 @@ func (l *link) handleResponse(st *stream, m *wire.PeerMessage) error {
 }
 
 func (l *link) logRefusal(st *stream, m *wire.PeerMessage) {
-	warnings := &l.forwarder.proxy.warnings
-	if peerTooOld(m) {
-		warnings.WarnLimited("older "+l.peer.node, 1, "active sidecar is too old for a forwarded request",
-			"peer", l.peer.node, "client", st.session.client.Host, "err", string(m.Frame),
-			"hint", "upgrade the active sidecar; the client retries until then")
-		return
-	}
-	warnings.WarnLimited("refused "+l.peer.node, maxErrorLogLines, "active sidecar rejected a forwarded request",
+	l.forwarder.proxy.warnings.WarnLimited("refused "+l.peer.node, maxErrorLogLines,
+		"active sidecar rejected a forwarded request",
 		"peer", l.peer.node, "client", st.session.client.Host, "err", string(m.Frame))
 }
 
 // refusalCode returns the error code that a client gets for a request that the active sidecar has refused.
 func refusalCode(refusal *wire.PeerMessage, req kmsg.Request) int16 {
-	switch {
-	case peerTooOld(refusal):
-		return kerr.CoordinatorLoadInProgress.Code
-	case refusal.Error == kerr.CoordinatorNotAvailable.Code:
+	if refusal.Error == kerr.CoordinatorNotAvailable.Code {
 		// An overloaded peer has not decoded the request, so it could not choose the code that suits its type.
 		return api.TimeoutCode(req)
 	}
 	return refusal.Error
-}
-
-// peerTooOld reports whether the active sidecar rejected a request as not meant for the coordinator. This sidecar
-// routed it there, so the peer runs an older version, and clients must retry until it is upgraded.
-//
-// They get COORDINATOR_LOAD_IN_PROGRESS, which makes them back off for every request type. After
-// COORDINATOR_NOT_AVAILABLE, Java's share and streams groups would rediscover the coordinator and retry in a tight loop
-// (AbstractHeartbeatRequestManager).
-func peerTooOld(m *wire.PeerMessage) bool {
-	return m.Error == kerr.UnknownServerError.Code && bytes.HasSuffix(m.Frame, []byte(notForCoordinator))
 }

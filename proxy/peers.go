@@ -29,10 +29,6 @@ const (
 	maxPeerNodes     = 4096      // peers whose latest connection number is remembered
 )
 
-// notForCoordinator is the suffix of the rejection for a request that only newer sidecars forward. They match on this
-// text, so it must not change.
-const notForCoordinator = " is not for the coordinator"
-
 var (
 	errNewerConnection = errors.New("the peer has a newer connection")
 	errPeerProtocol    = errors.New("peer protocol violation")
@@ -391,7 +387,8 @@ func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, r
 
 	r = p.routeForwarded(h, frame)
 	if r.action != coordinate || !isVersionAccepted(h.APIKey, h.APIVersion) {
-		return h, r, nil, fmt.Errorf("%s version %d%s", kmsg.NameForKey(h.APIKey), h.APIVersion, notForCoordinator)
+		return h, r, nil, fmt.Errorf("%s version %d is not for the coordinator",
+			kmsg.NameForKey(h.APIKey), h.APIVersion)
 	}
 	req, err = wire.DecodeRequest(h, frame)
 	return h, r, req, err

@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -219,22 +218,6 @@ func TestOffsetFetchThatAnOverloadedPeerRefusesIsRetriable(t *testing.T) {
 	if resp.ErrorCode != kerr.CoordinatorLoadInProgress.Code {
 		t.Errorf("got %v, want COORDINATOR_LOAD_IN_PROGRESS", kerr.ErrorForCode(resp.ErrorCode))
 	}
-}
-
-func TestClientsRetryIfActiveSidecarIsTooOld(t *testing.T) {
-	memnet.Test(t, func(t *testing.T) {
-		older := refusingPeer{t, kerr.UnknownServerError, "ShareGroupHeartbeat version 1 is not for the coordinator"}
-		s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.echo, s.peers = newEcho(false), older })
-		c := dial(t, s.Addr().String())
-		for _, req := range relayed() {
-			if text := fmt.Sprintf("%+v", c.call(req)); !strings.Contains(text, fmt.Sprintf("ErrorCode:%d ", kerr.CoordinatorLoadInProgress.Code)) {
-				t.Errorf("%s: %.300s", kmsg.NameForKey(req.Key()), text)
-			}
-		}
-		if n := strings.Count(s.logs.String(), "active sidecar is too old"); n != 1 {
-			t.Errorf("%d lines:\n%s", n, s.logs)
-		}
-	})
 }
 
 func shareFetch(wait int32) *kmsg.ShareFetchRequest {

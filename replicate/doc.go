@@ -38,6 +38,7 @@
 //	bootstrap.go         creates a new cluster
 //	survey.go            what a caller needs to know to bootstrap or recover a cluster
 //	scope.go             the name under which the members agree to be known upstream
+//	outdated.go          refuses sidecars that are too old to share a cluster
 //	roles.go             the leader's choice of voters and standbys
 //	transport.go         wraps raft's transport for insync.go, readbarrier.go and fast elections (election.go)
 //	voterchange.go       keeps commits and elections possible during a change of voters

@@ -106,7 +106,7 @@ func (n *Node) openClustered(c ClusterConfig) error {
 	m.port, err = peer.Open(peer.Config{
 		Bind: c.Peer, Net: c.Net, Identity: m.identity, Resolve: m.resolve, Handlers: handlers,
 		Security: c.Security.peerSecurity(), Logger: n.log, Metrics: n.config.Metrics, HasMemberAt: m.hasMemberAt,
-		IsOtherNamespace: m.isOtherNamespace,
+		IsOtherNamespace: m.isOtherNamespace, OutdatedError: m.outdatedError,
 	})
 	if err != nil {
 		return &PortError{Flag: "--peer", Addr: c.Peer, Err: err}
@@ -362,7 +362,7 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 		}
 		newRoleManager(roleManagerConfig{
 			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{promotingRaft{r.raft}, r, term, m.isStaying},
-			configuration: m.committedConfiguration, members: m.gossip.Members, membersChanged: m.gossip.Changed,
+			configuration: m.committedConfiguration, members: m.supportedMembers, membersChanged: m.gossip.Changed,
 			progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: defaultRoleTiming,
 		}).reconcileRoles(ctx)
 	})

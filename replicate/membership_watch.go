@@ -23,6 +23,11 @@ import (
 func (m *membership) followGossip() {
 	for {
 		changed := m.gossip.Changed()
+		if err := m.outdatedClusterError(m.gossip.Members()); err != nil {
+			go m.node.fatal(err) // it waits for this goroutine
+			return
+		}
+
 		_, _, pushed, pushedChanged := m.status.configuration()
 		m.mu.Lock()
 		configuration := m.configuration
@@ -229,9 +234,8 @@ func (m *membership) tagsChanged() {
 }
 
 const (
-	// upstreamPrefixLen is how much of the upstream cluster ID is gossiped, since space for tags is tight. Earlier
-	// versions compare only this prefix. Redpanda's IDs all start with "redpanda.", so a hash of the whole ID is sent
-	// too.
+	// upstreamPrefixLen is how much of the upstream cluster ID is gossiped, since space for tags is tight.
+	// Redpanda's IDs all start with "redpanda.", so a hash of the whole ID is sent too.
 	upstreamPrefixLen = 12
 	// initializingPrefix is that of "redpanda.initializing", the id of a new Redpanda cluster until it has chosen one.
 	initializingPrefix = "redpanda.ini"
@@ -250,11 +254,7 @@ func upstreamTags(id string) (prefix, hash string) {
 // is known to have another upstream. It is the prefix of the id, followed by the hash if only that differs.
 func upstreamOf(tags, own map[string]string) string {
 	prefix, hash := tags[gossip.TagUpstream], tags[gossip.TagUpstreamHash]
-	switch {
-	case prefix == initializingPrefix: // from an earlier version
-		return ""
-	case prefix == own[gossip.TagUpstream] && hash != "" &&
-		own[gossip.TagUpstreamHash] != "" && hash != own[gossip.TagUpstreamHash]:
+	if prefix == own[gossip.TagUpstream] && hash != own[gossip.TagUpstreamHash] {
 		return prefix + "#" + hash
 	}
 	return prefix

@@ -288,26 +288,19 @@ func TestUpstreamsAreComparedByTheirWholeID(t *testing.T) {
 		prefix, hash := upstreamTags(id)
 		return map[string]string{gossip.TagUpstream: prefix, gossip.TagUpstreamHash: hash}
 	}
-	earlierVersion := func(id string) map[string]string { return map[string]string{gossip.TagUpstream: id[:12]} }
 	const id, similar = "redpanda.abc11111", "redpanda.abc22222"
 	own := current(id)
 	for name, c := range map[string]struct {
 		tags map[string]string
 		want string
 	}{
-		"same cluster":                   {current(id), "redpanda.abc"},
-		"same prefix":                    {current(similar), "redpanda.abc#" + current(similar)[gossip.TagUpstreamHash]},
-		"other prefix":                   {current("redpanda.def11111"), "redpanda.def"},
-		"initializing":                   {current("redpanda.initializing"), ""},
-		"earlier version":                {earlierVersion(id), "redpanda.abc"},
-		"earlier version, initializing":  {earlierVersion("redpanda.initializing"), ""},
-		"earlier version, other cluster": {earlierVersion("redpanda.def11111"), "redpanda.def"},
+		"same cluster": {current(id), "redpanda.abc"},
+		"same prefix":  {current(similar), "redpanda.abc#" + current(similar)[gossip.TagUpstreamHash]},
+		"other prefix": {current("redpanda.def11111"), "redpanda.def"},
+		"initializing": {current("redpanda.initializing"), ""},
 	} {
 		if got := upstreamOf(c.tags, own); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
-	}
-	if own[gossip.TagUpstream] != earlierVersion(id)[gossip.TagUpstream] {
-		t.Errorf("earlier versions would take %q for another cluster", own[gossip.TagUpstream])
 	}
 }

@@ -502,7 +502,6 @@ func (s *statusService) handleMessage(ctx context.Context, remote peer.Identity,
 		return errOtherCluster
 	case m.kind == msgNotActive:
 		s.updateActive(remote.Node, m)
-	case m.clusterID == uuid.Nil: // a forwarder of an earlier version relays a configuration, perhaps of a lost cluster
 	case own == uuid.Nil && !s.mayFollow(remote.Node, m):
 		return errOtherCluster // the voter repeats its state on the next stream, when it may be accepted
 	case m.kind == msgConfiguration:

@@ -40,7 +40,7 @@ type ViewResult struct {
 // ViewACL reports whether a client may describe a group or a topic. It is nil if clients' ACLs are not checked.
 type ViewACL func(resource kmsg.ACLResourceType, name string) bool
 
-// ViewRequest returns the request for a view. A broker or an older sidecar rejects it, and changes nothing.
+// ViewRequest returns the request for a view. A broker rejects it, and changes nothing.
 func ViewRequest(view View, group string) *kmsg.IncrementalAlterConfigsRequest {
 	return &kmsg.IncrementalAlterConfigsRequest{
 		ValidateOnly: true,

@@ -70,16 +70,11 @@ type Description struct {
 	// These are set in the response to a command.
 	PauseCopy  *PauseCopy  `json:"pause_copy,omitempty"`
 	OffsetCopy *OffsetCopy `json:"offset_copy,omitempty"`
-	// AppliesRemoval is false if the active sidecar is older, and ignores a command's [Removal].
-	AppliesRemoval bool `json:"applies_removal,omitempty"`
-	// AppliesStarts is false if the active sidecar is older, and ignores [Command.Starts].
-	AppliesStarts bool `json:"applies_starts,omitempty"`
-	// KeepsHolds is false if the active sidecar is older, and resumes a partition that has no offset.
-	KeepsHolds bool `json:"keeps_holds,omitempty"`
-	// RecordsAuthor is false if the active sidecar is older, and ignores a command's [Author].
-	RecordsAuthor bool `json:"records_author,omitempty"`
-	// KnowsFrameworks is false if the active sidecar is older. Of [quirks.Framework] it then knows only Kafka Streams,
-	// and its seeks remove any late member.
+	// These are always true. The commands of 0.8.0 refuse or warn without them, and older sidecars lack KnowsFrameworks.
+	AppliesRemoval  bool `json:"applies_removal,omitempty"`
+	AppliesStarts   bool `json:"applies_starts,omitempty"`
+	KeepsHolds      bool `json:"keeps_holds,omitempty"`
+	RecordsAuthor   bool `json:"records_author,omitempty"`
 	KnowsFrameworks bool `json:"knows_frameworks,omitempty"`
 	// Stalled has the ids of the members that hang or keep crashing, if a command was only validated.
 	Stalled []string `json:"stalled,omitempty"`

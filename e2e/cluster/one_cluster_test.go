@@ -175,28 +175,15 @@ func TestSuspendedFirstSidecarJoinsTheOthers(t *testing.T) {
 // A survivor of either version recovers, and the lost sidecars of the other version return and join it.
 func TestRecoveryInMixedCluster(t *testing.T) {
 	t.Parallel()
-	for _, version := range []string{rig.VersionWithRecovery, rig.VersionWithViews, rig.VersionLatest} {
-		t.Run(version, func(t *testing.T) {
-			t.Parallel()
-			testRecoveryInMixedCluster(t, version)
-		})
-	}
-}
-
-func testRecoveryInMixedCluster(t *testing.T, version string) {
-	p, binary := newPods(t, rig.SharedKafka(t, lab.Newest)), rig.BuildVersion(t, version)
+	p, binary := newPods(t, rig.SharedKafka(t, lab.Newest)), rig.BuildVersion(t, rig.VersionLatest)
 	older, newer := p.Sidecars[0], p.Sidecars[1]
 	older.Command = func(cmd *exec.Cmd) { cmd.Path = binary }
 	rig.Check(t, older.Up())
 	rig.Produce(t, p.kafka.Addrs(), p.name, 0, 10)
 	p.commit(older, 9)
 
-	out, err := rig.TryCLI(t, "groups", "seek", p.name, "--topic", p.name, "--to", "2", "--execute", "--bootstrap", older.Addr())
-	if version == rig.VersionWithRecovery { // it cannot confirm that Kafka has the new offset
-		rig.CheckContains(t, fmt.Sprint(out, err), "exit status 3", "not confirmed by Kafka", "older version")
-	} else {
-		rig.Check(t, err)
-	}
+	_, err := rig.TryCLI(t, "groups", "seek", p.name, "--topic", p.name, "--to", "2", "--execute", "--bootstrap", older.Addr())
+	rig.Check(t, err)
 
 	p.replace(p.Sidecars[1:]...)
 	p.waitForOneCluster(2)

@@ -10,5 +10,5 @@ import (
 
 func TestRollingUpgradeFromLatestVersion(t *testing.T) {
 	t.Parallel()
-	rig.CheckRollingUpgrade(t, rig.VersionLatest, "here")
+	rig.CheckRollingUpgrade(t)
 }

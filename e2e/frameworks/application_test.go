@@ -35,19 +35,13 @@ func kafkaFor(t *testing.T, framework string) *lab.Kafka {
 	return rig.SharedLiveKafka(t)
 }
 
-// startApplication starts a sidecar, and instances of an application behind it.
+// startApplication starts a sidecar, and instances of an application behind it. It returns once each instance has
+// read, and the group has committed in every partition.
 func startApplication(t *testing.T, framework string, instances int, env ...string) *application {
 	t.Helper()
 	k := kafkaFor(t, framework)
-	s := rig.StartSidecar(t, k, "--cluster", groupName(t))
-	return startApplicationAt(t, k, s.Addr(), framework, instances, env...)
-}
+	addr := rig.StartSidecar(t, k, "--cluster", groupName(t)).Addr()
 
-// startApplicationAt returns once each instance has read, and the group has committed in every partition.
-func startApplicationAt(
-	t *testing.T, k *lab.Kafka, addr, framework string, instances int, env ...string,
-) *application {
-	t.Helper()
 	name := groupName(t)
 	switch framework {
 	case "goka":

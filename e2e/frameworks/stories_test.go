@@ -4,7 +4,6 @@ package frameworks
 
 import (
 	"fmt"
-	"os/exec"
 	"testing"
 	"time"
 
@@ -97,40 +96,4 @@ func TestSeekSaysThatTheApplicationHasEnded(t *testing.T) {
 	}
 	rig.CheckContains(t, out, "left the group during the seek", "no member is left")
 	rig.ExpectExit(t, a.instances[0], 1)
-}
-
-// 0.7.0 would end these applications, so the commands are refused while it is active. The others work.
-func TestOlderSidecarIsGivenNoHarmfulCommand(t *testing.T) {
-	t.Parallel()
-	rig.UseDefaults(t)
-	older := rig.BuildVersion(t, "0.7.0")
-	const reason = "older version"
-	rig.RunEach(t, map[string]func(*testing.T, *application){
-		"faust": func(t *testing.T, a *application) {
-			a.Refused(t, reason, "pause")
-			a.Refused(t, reason, "seek", a.SeekFlags(0, 1)...)
-		},
-		"goka": func(t *testing.T, a *application) {
-			a.Refused(t, reason, "seek", a.SeekFlags(0, 1)...)
-			a.Run(t, "pause", a.Topic(0))
-			a.WaitFlowing(t, 1, 2, 3)
-			a.Run(t, "resume", a.Topic(0))
-		},
-		"quix": func(t *testing.T, a *application) {
-			// It reports no fetches, so a rewind could not be confirmed.
-			rig.CheckContains(t, a.Run(t, "seek", a.SeekFlags(0, "+0")...), "removes any member")
-			a.Run(t, "pause")
-			a.Refused(t, reason, "resume", "--topic", a.Name)
-			a.Run(t, "resume")
-		},
-	}, 3, func(t *testing.T, framework string, test func(*testing.T, *application)) {
-		k := kafkaFor(t, framework)
-		s := rig.NewSidecar(t, k.Addrs(), "--cluster", groupName(t))
-		s.Command = func(cmd *exec.Cmd) { cmd.Path = older }
-		rig.Check(t, s.Up())
-
-		a := startApplicationAt(t, k, s.Addr(), framework, 1)
-		test(t, a)
-		a.Finish(t, a.instances...)
-	})
 }

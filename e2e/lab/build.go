@@ -1,9 +1,12 @@
 package lab
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -18,7 +21,7 @@ func Binary() (string, error) {
 	return Build(sidecarPackage)
 }
 
-// builds maps a package to the function that builds it once.
+// builds maps a package or a version to the function that builds it once.
 var builds sync.Map
 
 // Build builds a main package of this module once, and returns the binary's path.
@@ -39,8 +42,20 @@ var versionCommits = map[string]string{
 	"0.6.0": "84cf0a01", "0.7.0": "31244c12", "0.8.0": "263b8cf5",
 }
 
-// BuildVersion builds the sidecar of an earlier version, and returns the binary's path.
+// Releases returns the earlier versions, oldest first.
+func Releases() []string {
+	return slices.SortedFunc(maps.Keys(versionCommits), func(a, b string) int {
+		return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b))
+	})
+}
+
+// BuildVersion builds the sidecar of an earlier version once, and returns the binary's path.
 func BuildVersion(version string) (string, error) {
+	once, _ := builds.LoadOrStore(version, sync.OnceValues(func() (string, error) { return buildVersion(version) }))
+	return once.(func() (string, error))()
+}
+
+func buildVersion(version string) (string, error) {
 	commit, ok := versionCommits[version]
 	if !ok {
 		return "", fmt.Errorf("unknown version %q", version)

@@ -10,23 +10,16 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// Versions that a cluster can be upgraded from.
-const (
-	VersionClassicOnly  = "0.1.0" // the last version without the consumer protocol
-	VersionWithKIP848   = "0.2.0"
-	VersionWithSeeks    = "0.3.0"
-	VersionWithRecovery = "0.4.0"
-	VersionWithViews    = "0.5.0" // the first whose commands need no admin port
-	VersionLatest       = "0.8.0"
-)
+// VersionLatest is the release from which a cluster can be upgraded while it runs.
+const VersionLatest = "0.8.0"
 
 // CheckRollingUpgrade upgrades a cluster, on the same data directories, while a group of each protocol reads. In every
 // mix of versions each record is read once, a new member can join and leave, and every sidecar serves commits. A
 // transactional group keeps its owner and copies each record once.
-func CheckRollingUpgrade(t *testing.T, version, transactionalOwner string) {
+func CheckRollingUpgrade(t *testing.T) {
 	k := SharedKafka(t, lab.Newest)
-	c := OlderCluster(t, k, version)
-	name := func(suffix string) string { return "upgraded-" + version + "-" + suffix }
+	c := OlderCluster(t, k, VersionLatest)
+	name := func(suffix string) string { return "upgraded-" + suffix }
 	driver := KIP848Clients()["franz-go"]
 	groups := map[string]*TrackedGroup{
 		"classic": NewTrackedGroup(t, k, driver.WithMode("cooperative", LongClassicSessionEnv),
@@ -40,7 +33,7 @@ func CheckRollingUpgrade(t *testing.T, version, transactionalOwner string) {
 	}
 	commits, offset := CreateTopic(t, k, name("commits"), 1), int64(0)
 	copier := StartContinuousCopy(t, k, c, name("copy"))
-	CheckOwner(t, c.Sidecars[0], copier.GroupID, transactionalOwner, "transactions")
+	CheckOwner(t, c.Sidecars[0], copier.GroupID, "here", "transactions")
 	for _, s := range c.Sidecars {
 		before := groups["consumer"].WaitStable(t, "consumer", groups["consumer"].A)
 		copier.During(t, func() { Upgrade(t, c, s) })
@@ -61,7 +54,7 @@ func CheckRollingUpgrade(t *testing.T, version, transactionalOwner string) {
 		}
 	}
 	CheckOffsetEverywhere(t, c, name("commits"), commits, offset)
-	CheckOwner(t, c.Sidecars[0], copier.GroupID, transactionalOwner, "transactions")
+	CheckOwner(t, c.Sidecars[0], copier.GroupID, "here", "transactions")
 	copier.Finish(t)
 }
 

@@ -4,7 +4,6 @@ package security
 
 import (
 	"bytes"
-	"errors"
 	"io"
 	"net"
 	"os/exec"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
-	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // tapHost is the address that tapped sidecars advertise. They listen on the same ports of 127.0.0.1.
@@ -81,55 +79,29 @@ func (p *tap) relay(t *testing.T, addr string) {
 	}()
 }
 
-// With a join token alone, offsets can be read on the path only while a sidecar runs an earlier version. Gossip never
-// can.
-func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
+// With a join token alone, neither offsets nor gossip can be read on the path.
+func TestJoinTokenEncryptsPeerTraffic(t *testing.T) {
 	t.Parallel()
-	rig.LongOnly(t, "it takes a minute")
 	const group = "a-readable-group-name"
 	k := rig.SharedKafka(t, lab.Newest)
-	binary := rig.BuildVersion(t, rig.VersionWithKIP848)
 	c := rig.NewCluster(t, k.Addrs(), 3, "--join-token", "correct-horse", "--advertise", tapHost)
-	bin, err := lab.Binary()
-	rig.Check(t, err)
 	var peers, gossip tap
 	for _, s := range c.Sidecars {
 		peers.relay(t, s.Peer)
 		gossip.relay(t, s.Gossip)
 	}
-	old := c.Sidecars[0]
-	old.Command = func(cmd *exec.Cmd) { cmd.Path = binary }
 	rig.Check(t, c.Up(3))
+
 	topic, offset := rig.CreateTopic(t, k, "tapped", 1), int64(0)
-	expect := func(readable bool) {
-		t.Helper()
-		peers.take()
-		for _, s := range c.Sidecars {
-			offset++
-			rig.CommitEventually(t, s, group, topic, offset)
-		}
-		rig.CheckOffsetEverywhere(t, c, group, topic, offset)
-		if seen := peers.take(); len(seen) == 0 || bytes.Contains(seen, []byte(group)) != readable {
-			t.Errorf("the group's name must be readable: %v; recorded %d bytes", readable, len(seen))
-		}
-		wait.NoError(t, func() error {
-			var out string
-			for _, s := range c.Sidecars[1:] { // one of them is active, or connected to the active one
-				members, err := lab.Run(nil, bin, "members", "--admin", s.AdminAddr())
-				if out += members; err != nil {
-					return err
-				}
-			}
-			if strings.Contains(out, "Unencrypted peer connections") != readable {
-				return errors.New(out)
-			}
-			return nil
-		})
+	for _, s := range c.Sidecars {
+		offset++
+		rig.CommitEventually(t, s, group, topic, offset)
 	}
-	expect(true)
-	checkNoHandshakeWarnings(t, old.Process, c.Sidecars[1].Process, c.Sidecars[2].Process)
-	rig.Upgrade(t, c, old)
-	expect(false)
+	rig.CheckOffsetEverywhere(t, c, group, topic, offset)
+
+	if seen := peers.take(); len(seen) == 0 || bytes.Contains(seen, []byte(group)) {
+		t.Errorf("the group's name is readable; recorded %d bytes", len(seen))
+	}
 	if seen := gossip.take(); len(seen) == 0 || bytes.Contains(seen, []byte("machine-")) {
 		t.Errorf("gossip is readable; recorded %d bytes", len(seen))
 	}
@@ -139,29 +111,26 @@ func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
 // handshake.
 func TestJoinTokenWorksThroughUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
-	rig.LongOnly(t, "twelve restarts")
-	for _, version := range []string{rig.VersionWithKIP848, rig.VersionClassicOnly} {
-		t.Run(version, func(t *testing.T) {
-			k, binary := rig.SharedKafka(t, lab.Newest), rig.BuildVersion(t, version)
-			released := func(cmd *exec.Cmd) { cmd.Path = binary }
-			c := rig.NewCluster(t, k.Addrs(), 3, "--join-token", "correct-horse")
-			for _, s := range c.Sidecars {
-				s.Command = released
-			}
-			rig.Check(t, c.Up(3))
-			topic, offset := rig.CreateTopic(t, k, "token-"+version, 1), int64(0)
-			processes := []*lab.Process{c.Sidecars[0].Process, c.Sidecars[1].Process, c.Sidecars[2].Process}
-			for _, command := range []func(*exec.Cmd){nil, released} {
-				for _, s := range c.Sidecars {
-					rig.RestartWith(t, c, s, command)
-					processes, offset = append(processes, s.Process), offset+1
-					rig.CommitEventually(t, s, topic, topic, offset)
-					rig.CheckOffsetEverywhere(t, c, topic, topic, offset)
-				}
-			}
-			checkNoHandshakeWarnings(t, processes...)
-		})
+	rig.LongOnly(t, "six restarts")
+	k, binary := rig.SharedKafka(t, lab.Newest), rig.BuildVersion(t, rig.VersionLatest)
+	released := func(cmd *exec.Cmd) { cmd.Path = binary }
+	c := rig.NewCluster(t, k.Addrs(), 3, "--join-token", "correct-horse")
+	for _, s := range c.Sidecars {
+		s.Command = released
 	}
+	rig.Check(t, c.Up(3))
+
+	topic, offset := rig.CreateTopic(t, k, "token-upgrade", 1), int64(0)
+	processes := []*lab.Process{c.Sidecars[0].Process, c.Sidecars[1].Process, c.Sidecars[2].Process}
+	for _, command := range []func(*exec.Cmd){nil, released} {
+		for _, s := range c.Sidecars {
+			rig.RestartWith(t, c, s, command)
+			processes, offset = append(processes, s.Process), offset+1
+			rig.CommitEventually(t, s, topic, topic, offset)
+			rig.CheckOffsetEverywhere(t, c, topic, topic, offset)
+		}
+	}
+	checkNoHandshakeWarnings(t, processes...)
 }
 
 // checkNoHandshakeWarnings fails the test if a sidecar did not understand a peer's handshake. It ignores connections

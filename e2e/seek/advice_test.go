@@ -292,23 +292,3 @@ func TestFollowingAdviceDoesNoHarm(t *testing.T) {
 		stories[story](startIncident(t, k, rig.StartSidecar(t, k), "advice-"+name, worker))
 	})
 }
-
-// An older active sidecar cannot remove the member, so the pause warns, and the probe has to end the wait.
-func TestPauseOfHungMemberWithOlderActiveSidecar(t *testing.T) {
-	t.Parallel()
-	rig.LongOnly(t, "it builds an older version, and waits for the probe")
-	k := rig.SharedLiveKafka(t)
-	c := rig.OlderCluster(t, k, "0.5.0")
-	upgraded := rig.RunningExcept(c, rig.ActiveSidecar(t, c))[0]
-	rig.Upgrade(t, c, upgraded)
-
-	in := startIncident(t, k, upgraded, "advice-mixed", "librdkafka-eager-batch")
-	in.poison("hang")
-	wait.For(t, "the probe fails", func() bool { return !in.probePasses() })
-	pause := in.group.Background(t, "pause", in.group.Topic(badPartition), "--wait=3m")
-	in.checkProbeKeepsFailing()
-
-	in.restartCulprit()
-	rig.CheckContains(t, rig.CheckSucceeds(t, pause), "3 of 3 members", "older version, which ignores --release-timeout")
-	in.group.WaitFlowing(t, 0, 1, 2)
-}

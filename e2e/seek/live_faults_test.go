@@ -5,13 +5,11 @@ package seek
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
-	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 var seekPhases = []group.SeekPhase{group.Withheld, group.Written, group.Fetched, group.Committed}
@@ -154,35 +152,4 @@ func TestLiveSeekFailsIfTopicIsDeleted(t *testing.T) {
 	if rig.CheckContains(t, out, "topic was deleted"); code == 0 {
 		t.Errorf("the command succeeded:\n%s", out)
 	}
-}
-
-// While any voter runs an older version, seek and pause are rejected, regardless of which sidecar receives the request
-// and which one is active.
-func TestLiveSeekNeedsUpgradedVoters(t *testing.T) {
-	t.Parallel()
-	rig.LongOnly(t, "it takes a minute")
-	k := rig.SharedLiveKafka(t)
-	c := rig.OlderCluster(t, k, rig.VersionWithKIP848)
-	g, w := rig.NewLiveGroup(t, k, rig.BootstrapAddrs(c), "live-upgraded"), rig.AllWorkers()["franz-go-kip848-batch"]
-	members := g.Start(t, w)
-	began := time.Now()
-	for _, s := range c.Sidecars {
-		for _, asked := range c.Sidecars {
-			g.Refused(t, "upgrade", "seek", append(g.SeekFlags(1, 1), "--bootstrap", asked.Addr())...)
-			g.Refused(t, "upgrade", "pause", "--bootstrap", asked.Addr())
-		}
-		rig.Upgrade(t, c, s)
-	}
-	g.WaitFlowing(t, 0, 1, 2, 3)
-	g.CheckUnread(t, 1, began, 0, 10)
-	wait.NoError(t, func() error { // until gossip has spread the last sidecar's version
-		if out, code := g.Try(t, "seek", g.SeekFlags(1, 1)...); code != 0 && strings.Contains(out, "upgrade") {
-			return errors.New(out)
-		} else if code != 0 {
-			t.Fatal(out)
-		}
-		return nil
-	})
-	g.CheckReplayed(t, 1, began, 1)
-	g.Finish(t, members...)
 }

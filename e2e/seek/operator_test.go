@@ -112,20 +112,23 @@ func (h history) testMistakenReset() {
 }
 
 // resetWhileHandedOver commits 1000, hands the group over, resets it to 100, commits 1100 and adopts it. It returns a
-// time just after the reset.
-func (h history) resetWhileHandedOver(s *lab.Sidecar, topic string) string {
+// time just after the reset. binary is the sidecar's.
+func (h history) resetWhileHandedOver(s *lab.Sidecar, binary, topic string) string {
+	migrate := func(command string) {
+		_, err := lab.Run(nil, binary, command, h.name, "--execute", "--bootstrap", s.Addr())
+		rig.Check(h.T, err)
+	}
 	rig.SeedOffset(h.T, rig.NewAdmin(h.T, s.Addr()), topic, 1000, h.name)
-	rig.RunCLI(h.T, []string{"handover", h.name, "--execute", "--bootstrap", s.Addr()})
+	migrate("handover")
 	h.resetWithKafkasTool(h.name, "--all-topics --to-offset 100")
 	afterReset := moment()
 
 	rig.SeedOffset(h.T, h.admin, topic, 1100, h.name)
-	rig.RunCLI(h.T, []string{"adopt", h.name, "--execute", "--bootstrap", s.Addr()})
-	h.expect(s.Addr(), "undo --to "+afterReset, "Source: Kafka's history", " 0 1100 100 ")
+	migrate("adopt")
 	return afterReset
 }
 
-// Version 0.5.0 writes and first serves the history of one group, and the current version that of another.
+// Version 0.5.0 writes the history of one group, and the current version that of another.
 func (h history) testResetBetweenHandoverAndAdoption() {
 	broker := h.kafka.Addrs()
 	rig.Produce(h.T, broker, h.name, 0, 1100)
@@ -137,8 +140,17 @@ func (h history) testResetBetweenHandoverAndAdoption() {
 	rig.Check(h.T, olderSidecar.Up())
 	sidecar := rig.StartSidecar(h.T, h.kafka)
 
-	olderReset := older.resetWhileHandedOver(olderSidecar, h.name)
-	reset := h.resetWhileHandedOver(sidecar, h.name)
+	olderReset := older.resetWhileHandedOver(olderSidecar, olderBinary, h.name)
+	rig.TerminateCleanly(h.T, olderSidecar)
+	olderSidecar.Command = nil
+	rig.Check(h.T, olderSidecar.Up())
+
+	binary, err := lab.Binary()
+	rig.Check(h.T, err)
+	reset := h.resetWhileHandedOver(sidecar, binary, h.name)
+	h.expect(sidecar.Addr(), "undo --to "+reset, "Source: Kafka's history", " 0 1100 100 ")
+	older.expect(olderSidecar.Addr(), "undo --to "+olderReset, "Source: Kafka's history", " 0 1100 100 ")
+
 	expectRefusals := func(cause string) {
 		h.Helper()
 		h.expect(sidecar.Addr(), "undo --execute --to "+reset, "exit status 1", "no history covers", cause)
@@ -156,13 +168,10 @@ func (h history) testResetBetweenHandoverAndAdoption() {
 
 	denial := kadm.NewACLs().Topics(group.OffsetsTopic).ResourcePatternType(kadm.ACLPatternLiteral).
 		Operations(kadm.OpRead).Deny("User:ANONYMOUS").DenyHosts()
-	_, err := h.admin.CreateACLs(rig.Context(h.T), denial)
+	_, err = h.admin.CreateACLs(rig.Context(h.T), denial)
 	rig.Check(h.T, err)
 	wait.For(h.T, "the ACL applies", func() bool { return strings.Contains(h.try(broker, "history"), "denied") })
 
-	rig.TerminateCleanly(h.T, olderSidecar)
-	olderSidecar.Command = nil
-	rig.Check(h.T, olderSidecar.Up())
 	expectRefusals("access is denied")
 	h.expect(sidecar.Addr(), "undo --source sidecars --to "+reset, " 0 1100 1000 ", "can skip records")
 }

@@ -177,19 +177,6 @@ func TestPauseSkipsNothingInQuietPartition(t *testing.T) {
 			g.run("resume --execute")
 			g.expectReadFrom(2)
 		},
-		"older-sidecars": func(t *testing.T, name string) {
-			c := rig.OlderCluster(t, k, "0.6.0")
-			upgraded := rig.RunningExcept(c, rig.ActiveSidecar(t, c))[0]
-			rig.Upgrade(t, c, upgraded)
-			g := startQuietGroup(t, k, upgraded.Addr(), name, 0)
-			if out := g.pause(""); rig.ActiveSidecar(t, c) != upgraded {
-				refusal, err := rig.TryCLI(t, "groups", "resume", name, "--execute", "--bootstrap", upgraded.Addr())
-				rig.CheckContains(t, fmt.Sprint(refusal, err), "older version", "Seek first")
-				g.runFirstSeek(out)
-			}
-			g.run("resume --execute")
-			g.expectReadFrom(0)
-		},
 		"suspended-broker": func(t *testing.T, name string) {
 			own := rig.OwnKafkaWith(t, lab.KafkaConfig{Props: map[string]string{"broker.session.timeout.ms": "60000"}})
 			g := startQuietGroup(t, own, rig.StartSidecar(t, own).Addr(), name, 3)

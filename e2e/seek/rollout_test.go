@@ -9,12 +9,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 )
 
-// The first rollout replays the raft log of 0.6.0 to new sidecars. The second follows a snapshot.
+// The first rollout replays the raft log of the last release to new sidecars. The second follows a snapshot.
 func TestRolloutKeepsHistory(t *testing.T) {
 	t.Parallel()
 	rig.UseDefaults(t)
 	k := rig.SharedLiveKafka(t)
-	c := rig.OlderCluster(t, k, "0.6.0")
+	c := rig.OlderCluster(t, k, rig.VersionLatest)
 	addr := c.Sidecars[0].Addr()
 	h := history{t, k, rig.NewAdmin(t, addr), rig.CreateTopic(t, k, "rolled-out", 12)}
 	rig.Produce(t, k.Addrs(), h.name, 0, 1000)

@@ -159,16 +159,3 @@ func TestForwardSeekShowsNoRewind(t *testing.T) {
 		}
 	}
 }
-
-func TestReasonAtOlderSidecarOnlyWarns(t *testing.T) {
-	t.Parallel()
-	k := rig.SharedLiveKafka(t)
-	addr := rig.OlderCluster(t, k, "0.6.0").Sidecars[0].Addr()
-	g := rig.NewLiveGroup(t, k, addr, "older-reason")
-	h := history{T: t, name: g.Name}
-	h.succeeds(addr, "seek --topic older-reason --to 0 --reason test --execute", "--reason is not recorded")
-
-	g.Start(t, rig.AllWorkers()["franz-go-eager-batch"])
-	h.succeeds(addr, "pause --reason test --execute", "--reason is not recorded", "Paused")
-	h.succeeds(addr, "history --events", " pause ")
-}

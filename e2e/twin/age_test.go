@@ -90,7 +90,7 @@ var planRow = regexp.MustCompile(`(?m)^\s*\S+ +(\S+) +(\d+) +\S+ +(\d+)\b`)
 // planUndo returns the offsets to which undo would set the source's partitions, and the command's output.
 func (s *side) planUndo(at, history string) (offsets map[string]string, out string) {
 	// The plan is printed also if the group would first have to be stopped.
-	out, err := rig.TryCLI(s.t, "groups", "undo", s.name, "--to", at, "--source", history, "--bootstrap", s.addr())
+	out, err := s.runCLI("groups", "undo", s.name, "--to", at, "--source", history, "--bootstrap", s.addr())
 	if err != nil {
 		out = err.Error()
 	}

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
@@ -175,5 +176,13 @@ func (s *side) command(args ...string) (string, error) {
 	if i < 0 {
 		return "", errors.New("no sidecar is running")
 	}
-	return rig.TryCLI(s.t, append(args, "--bootstrap", s.current[i].sidecar.Addr())...)
+	return s.runCLI(append(args, "--bootstrap", s.current[i].sidecar.Addr())...)
+}
+
+// runCLI runs a subcommand in the version of the side's sidecars, if it has any.
+func (s *side) runCLI(args ...string) (string, error) {
+	if s.spec == nil {
+		return rig.TryCLI(s.t, args...)
+	}
+	return lab.Run(nil, s.spec.binary, args...)
 }

@@ -23,7 +23,6 @@
 //
 // Java, seen in 4.3:
 //
-//	proxy.peerTooOld                   share and streams members retry COORDINATOR_NOT_AVAILABLE in a tight loop
 //	proxy.unsupported                  few errors stop a transactional producer, also in librdkafka and franz-go
 //	group.consumerGroupFor             GROUP_ID_NOT_FOUND is fatal
 //	router.rejoinIfGroupMissing        the same

@@ -203,7 +203,7 @@ func (s *session) sendHello(hello []byte) ([]byte, error) {
 	return whole[2:], nil
 }
 
-// sendNonce is the dialer's side of the nonce exchange. It starts TLS if the listener accepts the offer.
+// sendNonce is the dialer's side of the nonce exchange.
 func (s *session) sendNonce() error {
 	ours := newNonce(s.offersTLS)
 	theirs := make([]byte, nonceSize)
@@ -215,28 +215,35 @@ func (s *session) sendNonce() error {
 	}
 
 	s.nonces = slices.Concat(ours, theirs)
-	if s.offersTLS && hasMarker(theirs) {
-		return s.encrypt(tls.Client)
-	}
-	return nil
+	return s.requireTLS(theirs, tls.Client)
 }
 
-// receiveNonce is the listener's side of the nonce exchange. It starts TLS if both sides offer it.
+// receiveNonce is the listener's side of the nonce exchange.
 func (s *session) receiveNonce() error {
 	theirs := make([]byte, nonceSize)
 	if _, err := io.ReadFull(s.conn, theirs); err != nil {
 		return err
 	}
-	ours := newNonce(s.offersTLS && hasMarker(theirs))
+	ours := newNonce(s.offersTLS)
 	if _, err := s.conn.Write(ours); err != nil {
 		return err
 	}
 
 	s.nonces = slices.Concat(theirs, ours)
-	if hasMarker(ours) {
-		return s.encrypt(tls.Server)
+	return s.requireTLS(theirs, tls.Server)
+}
+
+var errNoEncryption = errors.New("peer does not encrypt its traffic, as in versions before 0.3.0; upgrade it")
+
+// requireTLS starts TLS after the nonces, unless certificates have done so.
+func (s *session) requireTLS(theirNonce []byte, side func(net.Conn, *tls.Config) *tls.Conn) error {
+	if !s.offersTLS {
+		return nil
 	}
-	return nil
+	if !hasMarker(theirNonce) {
+		return errNoEncryption
+	}
+	return s.encrypt(side)
 }
 
 // handshakeError describes a failed read in the join token handshake. A peer closes the connection when it has
@@ -328,6 +335,9 @@ func (s *session) proof(role string, messages ...[]byte) []byte {
 
 // helloReadError converts an error from reading a hello into a handshakeFailure.
 func helloReadError(err error) error {
+	if errors.Is(err, errNoEncryption) {
+		return failHandshakef(tracing.PeerRejectedVersion, "%v", err)
+	}
 	if os.IsTimeout(err) {
 		return failHandshakef(tracing.PeerRejectedSilent, "handshake timed out after %v: %v", helloTimeout, err)
 	}

@@ -331,7 +331,8 @@ func TestHelloResponseMustProveJoinToken(t *testing.T) {
 			}
 			defer conn.Close()
 			_, _ = io.ReadFull(conn, make([]byte, 36))
-			_, _ = conn.Write(make([]byte, 32))
+			_, _ = conn.Write(newNonce(true))
+			conn = tls.Server(conn, tokenTLSConfig())
 			_, _ = io.ReadFull(conn, make([]byte, 4))
 			_, _ = readFrame(conn)
 			proof := make([]byte, 32)
@@ -381,18 +382,6 @@ func TestAJoinTokenCannotBeReplayed(t *testing.T) {
 		_ = p.nextConn().conn.Close()
 		sendRaw(t, p, written.Bytes())
 		p.rejectedFor(tracing.PeerRejectedGarbage, "tls:") // the recorded records do not decrypt in a new session
-
-		written.Reset()
-		a.auth.offersTLS = false
-		if conn, _, err = a.Dial(context.Background(), p.id.Node, KindForward); err != nil {
-			t.Fatal(err)
-		}
-		_ = conn.Close()
-		_ = p.nextConn().conn.Close()
-		if got := sendRaw(t, p, written.Bytes()); len(got) != 32 {
-			t.Errorf("%d bytes", len(got))
-		}
-		wait.For(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedToken) == 1 })
 		if len(p.accepted) != 0 {
 			t.Error("a connection was accepted")
 		}

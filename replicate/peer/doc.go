@@ -25,11 +25,7 @@
 // recorded connections. The token must be hard to guess: an impostor that is dialed can test guesses against the
 // dialer's proof, as anyone can against a recorded gossip packet.
 //
-// Earlier versions have no such TLS, and log a warning for any first bytes that they do not know. TLS is therefore
-// negotiated within the nonces, which they take as random: the dialer's starts with a marker to offer it, and the
-// listener's to accept. The proofs of every version cover both nonces, so removing a marker fails the handshake, as
-// with the downgrade sentinel of RFC 8446, section 4.1.3. Only a connection with an earlier version remains in
-// plaintext. Port.Encrypted reports those.
+// Both nonces start with a marker that announces TLS. A peer without it is rejected.
 //
 // # Limits and goroutines
 //

@@ -10,8 +10,7 @@ import (
 	"sync"
 )
 
-// tlsMarker starts the dialer's nonce to offer TLS, and the listener's nonce to accept it. Older sidecars treat it as
-// part of the random nonce.
+// tlsMarker starts both nonces if TLS follows them.
 const tlsMarker = "OSP-TLS1"
 
 // The tls-exporter channel binding of RFC 9266.
@@ -91,13 +90,6 @@ func (p *Port) Encrypted(node string) (encrypted, connected bool) {
 // countLink returns conn, which has completed its handshake with node, and counts it in p.links until it is closed.
 func (p *Port) countLink(node string, conn net.Conn) net.Conn {
 	_, encrypted := conn.(encryptedConn)
-	if !encrypted && p.auth.token != nil {
-		p.logPlaintext.Do(func() {
-			p.config.Logger.Info("traffic with a peer is not encrypted", "peer", node,
-				"hint", "it runs an earlier version; 'offset-sidecar members' lists all such peers")
-		})
-	}
-
 	key := link{node, encrypted}
 	add := func(n int) {
 		p.mu.Lock()

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"strings"
@@ -76,44 +77,43 @@ func (r *relay) copyNonces(changeOffer, changeAcceptance bool) {
 	_, _ = r.dialer.Write(nonce)
 }
 
-func TestJoinTokenEncryptsUnlessAPeerIsOlder(t *testing.T) {
-	for _, older := range []string{"neither", "dialer", "listener"} {
-		t.Run(older, func(t *testing.T) {
-			d := &peertest.Directory{}
-			a, b := openTestPeer(t, d, withToken), openTestPeer(t, d, withToken)
-			switch older {
-			case "dialer":
-				withoutTLS(a)
-			case "listener":
-				withoutTLS(b)
-			}
-			r, want := startRelay(t, d, b, nil), older == "neither"
-			dialed, _, err := a.Dial(t.Context(), b.id.Node, KindForward)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer dialed.Close()
-			accepted := b.nextConn().conn
-			exchange(t, dialed, accepted)
-			for _, text := range []string{"hello there", "orders"} {
-				if readable := strings.Contains(r.seen.String(), text); readable == want {
-					t.Errorf("%q is readable: %v", text, readable)
-				}
-			}
-			for p, other := range map[*testPeer]*testPeer{a: b, b: a} {
-				if encrypted, known := p.Encrypted(other.id.Node); encrypted != want || !known {
-					t.Errorf("encrypted: %v, known: %v", encrypted, known)
-				}
-				log := p.log.String()
-				if n := strings.Count(log, "not encrypted"); (n == 0) != want || n > 1 || strings.Contains(log, "WARN") {
-					t.Errorf("log:\n%s", log)
-				}
-			}
-			if _, _ = dialed.Close(), accepted.Close(); len(a.links)+len(b.links) != 0 {
-				t.Errorf("closed connections are counted: %v, %v", a.links, b.links)
-			}
-		})
+func TestJoinTokenEncrypts(t *testing.T) {
+	d := &peertest.Directory{}
+	a, b := openTestPeer(t, d, withToken), openTestPeer(t, d, withToken)
+	r := startRelay(t, d, b, nil)
+	dialed, _, err := a.Dial(t.Context(), b.id.Node, KindForward)
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer dialed.Close()
+	accepted := b.nextConn().conn
+	exchange(t, dialed, accepted)
+
+	for _, text := range []string{"hello there", "orders"} {
+		if strings.Contains(r.seen.String(), text) {
+			t.Errorf("%q is readable", text)
+		}
+	}
+	for p, other := range map[*testPeer]*testPeer{a: b, b: a} {
+		if encrypted, known := p.Encrypted(other.id.Node); !encrypted || !known {
+			t.Errorf("encrypted: %v, known: %v", encrypted, known)
+		}
+	}
+	if _, _ = dialed.Close(), accepted.Close(); len(a.links)+len(b.links) != 0 {
+		t.Errorf("closed connections are counted: %v, %v", a.links, b.links)
+	}
+}
+
+func TestPeerThatDoesNotEncryptIsRejected(t *testing.T) {
+	d := &peertest.Directory{}
+	current, older := openTestPeer(t, d, withToken), withoutTLS(openTestPeer(t, d, withToken))
+	if _, _, err := current.Dial(t.Context(), older.id.Node, KindForward); !errors.Is(err, errNoEncryption) {
+		t.Errorf("dialing it: got %v, want %v", err, errNoEncryption)
+	}
+	if _, _, err := older.Dial(t.Context(), current.id.Node, KindForward); err == nil {
+		t.Error("it has connected")
+	}
+	current.rejectedFor(tracing.PeerRejectedVersion, "upgrade it")
 }
 
 func TestHandshakeFailsIfItIsChangedOnThePath(t *testing.T) {
@@ -148,11 +148,13 @@ func TestHandshakeFailsIfItIsChangedOnThePath(t *testing.T) {
 				_ = conn.Close()
 				t.Fatal("connected")
 			}
-			reason := tracing.PeerRejectedToken
-			if name == "acceptance removed" { // the hello arrives in place of a TLS handshake
-				reason = tracing.PeerRejectedGarbage
+			switch name {
+			case "acceptance removed", "TLS to the listener only": // the dialer gives up
+			case "TLS terminated":
+				b.rejectedFor(tracing.PeerRejectedToken)
+			default:
+				b.rejectedFor(tracing.PeerRejectedVersion)
 			}
-			b.rejectedFor(reason)
 			if len(b.accepted) != 0 {
 				t.Error("a connection was accepted")
 			}

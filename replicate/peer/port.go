@@ -49,6 +49,8 @@ type Config struct {
 	HasMemberAt func(host string) bool
 	// IsOtherNamespace, if set, reports whether a node belongs to another application with our cluster name.
 	IsOtherNamespace func(node string) bool
+	// OutdatedError, if set, returns an error for a node whose version is too old for raft and forwarded requests.
+	OutdatedError func(node string) error
 
 	Net hostnet.Host
 }
@@ -68,7 +70,6 @@ type Port struct {
 	ctx            context.Context
 	cancel         context.CancelFunc
 	workers        sync.WaitGroup // the accept loop and pending handshakes
-	logPlaintext   sync.Once
 
 	mu          sync.Mutex
 	handlers    map[Kind]Handler
@@ -357,6 +358,13 @@ func (p *Port) selectHandler(h hello, own Identity) (Handler, *rejection) {
 	if code == codeAccepted && p.config.IsOtherNamespace != nil && p.config.IsOtherNamespace(h.from.Node) {
 		code = codeOtherCluster
 		message = "the two sidecars are in different namespaces"
+	}
+	onlyAsks := h.kind == KindStatus || h.kind == kindProbe
+	if code == codeAccepted && !onlyAsks && p.config.OutdatedError != nil {
+		if err := p.config.OutdatedError(h.from.Node); err != nil {
+			code = codeVersion
+			message = err.Error()
+		}
 	}
 	switch code {
 	case codeAccepted:

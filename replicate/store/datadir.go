@@ -20,7 +20,7 @@ const (
 	// FormatVersion is the newest data directory format that this version can read.
 	// A new format needs a test archive like replicate/testdata/store-1.tar.gz.
 	FormatVersion = 2
-	// formatWithoutJournal is the format of a new or cleanly closed directory.
+	// formatWithoutJournal is the format of a directory that has never had a journal.
 	formatWithoutJournal = 1
 )
 

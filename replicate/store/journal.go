@@ -257,8 +257,7 @@ func (j *journal) valueBytes(lo, hi uint64) (size int64) {
 	return size
 }
 
-// closeJournal checkpoints and removes the journal, which returns the directory to format 1 so that older versions can
-// open it. If the disk is too full for that, the next Open does it.
+// closeJournal checkpoints and removes the journal. If the disk is too full for that, the next Open does it.
 func (s *Store) closeJournal() {
 	j := s.raftLog.journal.Load()
 	if j == nil {
@@ -274,7 +273,7 @@ func (s *Store) closeJournal() {
 	}
 	if err != nil {
 		s.log.Warn("failed to remove the journal", "dir", s.opt.Dir, "err", err,
-			"hint", "the next start replays it; until then, older versions cannot open the data directory")
+			"hint", "the next start replays it")
 	}
 }
 
@@ -362,13 +361,5 @@ func (s *Store) pendingJournalFiles(id, checkpointed uint64) (pending []*journal
 	return pending, nil
 }
 
-// removeJournal deletes the journal and sets the format to 1. All its entries must be in the database.
-func (f *dataDir) removeJournal() error {
-	if err := os.RemoveAll(f.path(journalName)); err != nil {
-		return err
-	}
-	if text, err := os.ReadFile(f.path(FormatName)); err == nil && string(text) == formatText(formatWithoutJournal) {
-		return nil
-	}
-	return f.writeFormat(formatWithoutJournal)
-}
+// removeJournal deletes the journal. All its entries must be in the database.
+func (f *dataDir) removeJournal() error { return os.RemoveAll(f.path(journalName)) }

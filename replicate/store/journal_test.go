@@ -71,9 +71,6 @@ func TestCloseRemovesJournal(t *testing.T) {
 	again.wantEnds(1, 50)
 	again.close() // before it creates a new journal
 	for _, dir := range []string{r.opt.Dir, killed} {
-		if got := readFormat(t, dir); got != "offset-sidecar store 1\n" {
-			t.Errorf("closed: %q", got)
-		}
 		if _, err := os.Stat(filepath.Join(dir, journalName)); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%v", err)
 		}

@@ -183,6 +183,13 @@ func (s *Sidecar) attach(c *core) {
 // runCoordinator runs the coordinator loop. If the loop fails, the data path keeps running.
 func (s *Sidecar) runCoordinator(ctx context.Context, c *core) {
 	err := cmp.Or(c.coordinator.Run(ctx), errors.New("event loop exited unexpectedly"))
+	if cause := c.node.Err(); errors.Is(cause, replicate.ErrOutdatedCluster) {
+		select {
+		case s.failed <- cause:
+		default:
+		}
+		return
+	}
 	if ctx.Err() == nil {
 		c.exitErr.Store(&err)
 		s.logger.Error("coordinator stopped", "err", err,

@@ -67,7 +67,7 @@ func TestBackfillJobSharesNothingWithProduction(t *testing.T) {
 	o := backfill(t, input, kafkaFlag, "--parts=4", "--workers=2", "--rate=50", "--join=peers").
 		succeeds("100 offsets of group billing in 4 parts, 2 at a time", "Order is given up", "ignores --join").
 		jobHas("immutable: true", `"stop": 101`, "completions: 4", "parallelism: 2").
-		jobHas("- check", "--parts=4", "--slice-partitions", "--rate=50").
+		jobHas("- check", "--parts=4", "--rate=50").
 		jobHas("- run", "name: migrate", "name: web", "restartPolicy: Always").
 		jobLacks("app: web", "kind: Service", "Deployment", "hostPort", "livenessProbe", "subdomain", "AntiAffinity", "peers")
 
@@ -201,8 +201,7 @@ func TestJobByKeyHasAllRangesInEachPartAndPrintsTheNextSteps(t *testing.T) {
 	o := backfill(t, input, kafkaFlag, "--by-key", "--workers=200").
 		succeeds("in 200 parts", "in order", "in silence", "leaves out orders-0 offsets 90 to 90", "wait-job web-backfill-",
 			"does not move the group").
-		jobHas("completions: 200", "- check", "--parts=200", "--by-key", "- run", "--by-key").
-		jobLacks("--slice-partitions")
+		jobHas("completions: 200", "- check", "--parts=200", "--by-key", "- run", "--by-key")
 	cmdtest.AssertLacks(t, o.stderr, "Order is given up")
 
 	if name := o.job("metadata", "name"); name == backfill(t, input, kafkaFlag, "--workers=200").job("metadata", "name") {

@@ -239,10 +239,6 @@ func TestLoginGetsASecretOfItsOwnAndKeepsThatOfAnEarlierVersion(t *testing.T) {
 	result := rewire(t, input, "kafka:9092", loginFlag(t, plainLogin)).
 		succeeds("create secret generic web-sidecars-login").neverSays("web-kafka")
 	expect(t, result.pod("web", "spec", "volumes", 0), volume)
-
-	// A volume cannot have two sources, and 'kubectl patch' would keep the old one.
-	patch := rewire(t, input, "kafka:9092", loginFlag(t, plainLogin), "--full=false").succeeds()
-	expect(t, patch.pod("web", "spec", "volumes", 1), strings.TrimSuffix(volume, "]")+" secret:<nil>]")
 }
 
 func TestSuggestedLoginAsksForMountedCertificates(t *testing.T) {

@@ -181,5 +181,5 @@ func memberName(m lookup.Member, self Identity) string {
 
 // clusterOf returns the name of a placeholder's sidecar cluster.
 func clusterOf(m lookup.Member) string {
-	return strings.TrimSuffix(strings.TrimPrefix(*m.Instance, lookup.PlaceholderPrefix), bridgeSuffix)
+	return strings.TrimPrefix(*m.Instance, lookup.PlaceholderPrefix)
 }

@@ -23,10 +23,6 @@ import (
 // parkTimeout is the rebalance timeout of an open placeholder. It is twice the time that clients allow between polls.
 const parkTimeout = 10 * time.Minute
 
-// bridgeSuffix ends the group.instance.id of a second placeholder, which 0.3.0 adds for a moment after a failover.
-// If one is left over, the next join waits for it to expire.
-const bridgeSuffix = "+bridge"
-
 const protocolType = "consumer"
 
 // Instance returns the placeholder's group.instance.id, which is also the name of its protocol.

@@ -44,16 +44,13 @@ func (m *Mirror) Status() ownership.Status {
 
 func (m *Mirror) isBehind() bool { return m.Status().Lag >= m.Config.Every+time.Second }
 
-// hasProblems reports whether doctor should warn. Older versions do so only if the Summary has summaryDegraded.
+// hasProblems reports whether doctor should warn.
 func hasProblems(s ownership.Status) bool {
 	return s.Blocked+s.Troubled+s.Waiting+s.ServedWithoutImport+s.Kept+s.Denied+s.NoLogin+s.Unprotected > 0
 }
 
 // Degraded reports whether Summary names a problem that an operator should look at.
 func (m *Mirror) Degraded() bool { return m.isBehind() || hasProblems(m.Status()) }
-
-// summaryDegraded is a wire constant: the doctor command of older versions warns if a Summary contains it.
-const summaryDegraded = "behind"
 
 // Summary describes the state of the groups' upstream offsets.
 func (m *Mirror) Summary() string {
@@ -67,9 +64,9 @@ func (m *Mirror) Summary() string {
 	s := m.Status()
 	headline := "up to date"
 	if m.isBehind() {
-		headline = fmt.Sprintf("%s by %d s", summaryDegraded, s.Lag/time.Second)
+		headline = fmt.Sprintf("behind by %d s", s.Lag/time.Second)
 	} else if hasProblems(s) {
-		headline = summaryDegraded + " for some groups"
+		headline = "behind for some groups"
 	}
 
 	counts := []struct {

@@ -255,9 +255,6 @@ func (rt *Router) isLeaving(body kmsg.Request, id string) bool {
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
 	case *kmsg.JoinGroupRequest:
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
-
-		// A member with partitions has already rejoined, under an older version that ignores the records.
-		checkInherited = checkInherited && !ownsPartitions(req)
 	}
 
 	for _, removal := range removals {

@@ -74,7 +74,7 @@ func (c *cluster) expect(code, wantCode int, want string) {
 
 const (
 	byKey    = "--by-key=true"
-	byOffset = "--slice-partitions"
+	byOffset = "--parts=4"
 	complete = `"conditions": [{"type": "Failed", "status": "False"}, {"type": "Complete", "status": "True"}]`
 	failed   = `"conditions": [{"type": "Failed", "status": "True"}], "completedIndexes": "0,2-3"`
 )

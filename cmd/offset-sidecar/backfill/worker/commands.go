@@ -34,10 +34,7 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 	partFlags := []cli.Flag{
 		&cli.IntFlag{Name: "parts", Value: 1, Usage: "split the range file into `N` parts"},
 		&cli.IntFlag{Name: "index", Usage: "the part's number `I`, from 0"},
-		&cli.BoolFlag{
-			Name:  "slice-partitions",
-			Usage: "give each part a slice of every partition, instead of laying the partitions end to end",
-		},
+		&cli.BoolFlag{Name: "slice-partitions", Hidden: true}, // it has no effect, but the Jobs of 0.8.0 pass it
 		&cli.BoolFlag{
 			Name:  "watch-pod",
 			Usage: "without COMMAND, the application is all other visible processes, as in a pod with shareProcessNamespace",
@@ -171,11 +168,7 @@ func choosePart(c *subcommand.Invocation, path string, file rangefile.File) (ran
 	if c.Int("parts") < 1 {
 		return nil, c.UsageError("--parts must be at least 1")
 	}
-	split := file.Ranges.Split
-	if c.Bool("slice-partitions") {
-		split = file.Ranges.Slice
-	}
-	parts := split(c.Int("parts"))
+	parts := file.Ranges.Slice(c.Int("parts"))
 	index := c.Int("index")
 	if index < 0 || index >= len(parts) {
 		return nil, c.UsageError(fmt.Sprintf("--index %d: %s has %s, numbered from 0",
