@@ -3,19 +3,16 @@ package admin
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
 // fetchTimeout limits a read-only request to a running sidecar.
 const fetchTimeout = 10 * time.Second
-
-// maxResponseBytes limits a response body. Each sidecar in a cluster adds about 400 bytes.
-const maxResponseBytes = 64 << 20
 
 // Fetch sends a GET request to a running sidecar and returns the response body.
 func Fetch(host hostnet.Host, url string) ([]byte, error) {
@@ -64,7 +61,7 @@ func (e *StatusError) NoSuchRoute() bool {
 // ReadResponse reads and closes a response body. A status other than 200 is a *StatusError.
 func ReadResponse(resp *http.Response) ([]byte, error) {
 	defer func() { _ = resp.Body.Close() }()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
+	body, err := input.AdminResponse.Read(resp.Body)
 	if err == nil && resp.StatusCode != http.StatusOK {
 		text, _, _ := strings.Cut(string(body), "\n")
 		err = &StatusError{Code: resp.StatusCode, Text: text}

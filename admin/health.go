@@ -16,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"golang.org/x/net/netutil"
 )
 
 // Limits of each server.
@@ -133,7 +134,7 @@ func newServer(handler http.Handler) *http.Server {
 
 // serve runs one server until Close.
 func (s *Server) serve(server *http.Server, l net.Listener) {
-	limited := &limitListener{Listener: l, slots: make(chan struct{}, MaxConnections)}
+	limited := netutil.LimitListener(l, MaxConnections)
 	if err := server.Serve(limited); !errors.Is(err, http.ErrServerClosed) {
 		s.logger.Error("HTTP server failed", "addr", l.Addr().String(), "err", err)
 	}

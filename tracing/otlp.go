@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/go-logr/logr"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/exporters/otlp/otlpmetric/otlpmetricgrpc"
 	"go.opentelemetry.io/otel/exporters/otlp/otlpmetric/otlpmetrichttp"
@@ -26,7 +26,7 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 )
 
-// A failed export of spans is retried, first after initialBackoff. After maxRetryTime the spans are dropped
+// An export that a busy collector refuses is retried, first after initialBackoff. After maxRetryTime the spans are dropped
 // and the failure is logged, unless the collector has asked for a delay.
 const (
 	initialBackoff = time.Second
@@ -116,7 +116,7 @@ func checkCredentials(variable func(suffix string) string) error {
 		}
 	}
 	if file := getenv(variable("CERTIFICATE")); file != "" {
-		pem, err := os.ReadFile(file)
+		pem, err := input.Settings.ReadFile(file)
 		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(pem) {
 			err = errors.New("no certificate in " + file)
 		}

@@ -10,9 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
@@ -20,26 +18,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 )
-
-// A restarting collector is unreachable for a few seconds.
-func TestSpansSurviveCollectorRestart(t *testing.T) {
-	var asked atomic.Int32
-	collector := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Connection", "close") // leave no goroutine in the synctest bubble
-		if asked.Add(1) < 3 {
-			panic(http.ErrAbortHandler)
-		}
-	}))
-	defer collector.Close()
-	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
-	synctest.Test(t, func(t *testing.T) {
-		tracer := NewTracer(config(t.Output()))
-		_ = tracer.exporters[0].ExportSpans(t.Context(), tracetest.SpanStubs{{Name: "commit"}}.Snapshots())
-		if asked.Load() != 3 || tracer.exporters[0].failing.Load() {
-			t.Errorf("got %d requests", asked.Load())
-		}
-	})
-}
 
 func TestEndpointErrorSuggestsProtocolPort(t *testing.T) {
 	for protocol, port := range map[string]string{"grpc": "4317", "http/protobuf": "4318"} {

@@ -2,9 +2,7 @@ package tracing
 
 import (
 	"context"
-	"errors"
 	"log/slog"
-	"net/url"
 	"sync/atomic"
 	"time"
 
@@ -18,7 +16,7 @@ const maxDelayedAttempts = 3
 // exportFailureHint is logged when traces or metrics cannot be exported.
 const exportFailureHint = "check the collector; consumer groups and Kafka traffic are not affected"
 
-// retryingExporter retries failed exports. It logs once when exports start to fail and once when they recover.
+// retryingExporter retries the exports that the collector asks to delay. It logs once when exports start to fail and once when they recover.
 type retryingExporter struct {
 	sdktrace.SpanExporter
 	queue       sdktrace.SpanProcessor // set by Tracer.Open
@@ -55,19 +53,10 @@ func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Rea
 	return nil
 }
 
-// export retries connection errors for up to maxRetryTime. OpenTelemetry's HTTP exporter retries only if the collector
-// responds that it is busy.
 func (w *retryingExporter) export(spans []sdktrace.ReadOnlySpan, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(w.stopped, timeout)
 	defer cancel()
-
-	for start, wait := time.Now(), initialBackoff; ; wait *= 2 {
-		err := w.SpanExporter.ExportSpans(ctx, spans)
-		mayRetry := errors.As(err, new(*url.Error)) && time.Since(start)+wait <= maxRetryTime
-		if !mayRetry || !sleep.For(ctx, wait) {
-			return err
-		}
-	}
+	return w.SpanExporter.ExportSpans(ctx, spans)
 }
 
 // logChange logs the result of an export, if the previous one had the opposite result.

@@ -3,17 +3,14 @@ package rangefile
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"syscall"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/atomicfile"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
-
-// maxFileSize allows for about half a million ranges.
-const maxFileSize = 64 << 20
 
 // Read reads the range file at path. If there is none, the error matches [fs.ErrNotExist].
 func Read(path string) (File, error) { return read(path, Parse) }
@@ -22,18 +19,9 @@ func Read(path string) (File, error) { return read(path, Parse) }
 func ReadPrinted(path string) (File, error) { return read(path, parsePrinted) }
 
 func read(path string, parse func(name string, content []byte) (File, error)) (File, error) {
-	in, err := os.Open(path)
+	content, err := input.Ranges.ReadFile(path)
 	if err != nil {
 		return File{}, err
-	}
-	defer in.Close()
-
-	content, err := io.ReadAll(io.LimitReader(in, maxFileSize+1))
-	if err != nil {
-		return File{}, err
-	}
-	if len(content) > maxFileSize {
-		return File{}, fmt.Errorf("%s is larger than %d MiB; %s", path, maxFileSize>>20, writeHint)
 	}
 	return parse(path, content)
 }

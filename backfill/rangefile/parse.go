@@ -8,11 +8,10 @@ import (
 	"fmt"
 	"math"
 	"regexp"
-	"unicode/utf8"
+	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 )
 
 const (
@@ -58,18 +57,17 @@ func Parse(name string, content []byte) (File, error) {
 
 // parseJSON checks the encoding and the syntax of a file, and returns its only value.
 func parseJSON(name string, content []byte) (value, error) {
-	// Windows editors add a byte order mark, and PowerShell's > writes UTF-16.
-	content, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), content)
-	if err != nil || !utf8.Valid(content) {
-		return value{}, fmt.Errorf("%s is not UTF-8 text; save it as UTF-8", name)
+	text := input.Decode(content)
+	if err := input.CheckText(text); err != nil {
+		return value{}, fmt.Errorf("%s: %w", name, err)
 	}
-	content = bytes.TrimRight(content, jsonSpace)
+	content = []byte(strings.TrimRight(text, jsonSpace))
 	if len(content) == 0 {
 		return value{}, fmt.Errorf("%s is empty; %s", name, writeHint)
 	}
 
 	root := value{file: name}
-	err = json.Unmarshal(content, &root.raw)
+	err := json.Unmarshal(content, &root.raw)
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return value{}, syntaxError(name, content, syntax)
 	}

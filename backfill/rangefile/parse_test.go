@@ -33,7 +33,7 @@ func TestBadEditsAreReportedWithTheirLine(t *testing.T) {
 	for _, edit := range []struct{ old, new, want string }{
 		{sample, "\n", "gap.json is empty"},
 		{sample, `[{"offset": 1}]`, "gap.json is not a range file"},
-		{"billing", "caf\xe9", "gap.json is not UTF-8"},
+		{"billing", "caf\xe9", "gap.json: line 3: the text is not UTF-8"},
 		{sample, sample + sample, "gap.json:10: invalid JSON"},
 		{"  ]\n}", "", "gap.json:7: invalid JSON: unexpected end"},
 		{"9}", "9},", "gap.json:7: invalid JSON: remove the comma before ]"},

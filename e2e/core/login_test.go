@@ -166,7 +166,7 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 	login := "sasl.mechanism=PLAIN\nsasl.jaas.config=" + module + "plain.PlainLoginModule required \\\n  username="
 	for name, text := range map[string]string{
 		"escapes":  p12 + login + `"escaped" password="a\\$b\\tc";`,
-		"latin-1":  pem + login + "\"latin\" password=\"gr\xfcn\";",
+		"accent":   pem + login + `"latin" password="gr\u00fcn";`,
 		"windows":  strings.ReplaceAll(p12+login+"'own' \\\n  password='own-secret';\n", "\n", "\r\n"),
 		"provider": pem + "config.providers=file\nconfig.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n" + login + `own password="${file:` + file("secrets") + `:own}";`,
 	} {

@@ -9,6 +9,8 @@ import (
 	"os"
 	"slices"
 	"sync"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
 // File is a PEM file, with the flag that set it, for error messages.
@@ -19,7 +21,7 @@ func (f File) String() string { return f.Flag + " " + f.Path }
 // Read returns the content of f. It rejects a file that ends within a PEM block. The parsers skip such a block, so
 // a half-written chain would pass for a shorter one.
 func (f File) Read() ([]byte, error) {
-	content, err := os.ReadFile(f.Path)
+	content, err := input.Settings.ReadFile(f.Path)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.Flag, err)
 	}

@@ -2,18 +2,13 @@ package phrase
 
 import (
 	"math"
-	"strconv"
 	"time"
+
+	"github.com/dustin/go-humanize"
 )
 
 // Thousands formats n with thousands separators, as in "16,000".
-func Thousands(n int64) string {
-	text := strconv.FormatInt(n, 10)
-	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
+func Thousands(n int64) string { return humanize.Comma(n) }
 
 // Duration formats d roughly, as in "21 minutes".
 func Duration(d time.Duration) string {

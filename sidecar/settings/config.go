@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
@@ -151,16 +151,13 @@ func (s *Setting) describe(o origin) string {
 
 // FileSource reads a YAML file whose keys are flag names. An unknown key is an error.
 func FileSource(path, command string) (Source, error) {
-	content, err := os.ReadFile(path)
+	content, err := input.Settings.ReadFile(path)
 	if err != nil {
 		return Source{}, fmt.Errorf("--config: %w", err)
 	}
-	if err := CheckYAML(content); err != nil {
+	keys, err := parseKeys(input.Decode(content))
+	if err != nil {
 		return Source{}, fmt.Errorf("--config %s: %w", path, err)
-	}
-	var keys map[string]yaml.Node
-	if err := yaml.Unmarshal(content, &keys); err != nil {
-		return Source{}, fmt.Errorf("--config %s: %s", path, redactYAMLError(err))
 	}
 	values := map[string]string{}
 	for key, node := range keys {

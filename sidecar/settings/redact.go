@@ -4,11 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
 // redacted replaces a secret value in output.
@@ -98,7 +99,7 @@ var generatedSecret = regexp.MustCompile(`^([[:xdigit:]-]{16,}|[[:alnum:]+/]{20,
 
 // readSecretFile reads the file that flag names. Its error omits a path that looks like the secret itself.
 func readSecretFile(flag, path string) ([]byte, error) {
-	content, err := os.ReadFile(path)
+	content, err := input.Settings.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) && generatedSecret.MatchString(path) {
 		return nil, fmt.Errorf("%s: no such file; it takes the path of a file, not the secret itself", flag)
 	}

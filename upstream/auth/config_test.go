@@ -54,7 +54,7 @@ func TestInvalidPropertiesAreRejected(t *testing.T) {
 		providers + "EnvVarConfigProvider\nsasl.password=${p:NOT_SET_ANYWHERE}":                                                  "sasl.password: ${p:NOT_SET_ANYWHERE}: the environment variable NOT_SET_ANYWHERE is not set",
 		providers + "EnvVarConfigProvider\nconfig.providers.p.param.allowlist.pattern=KAFKA_.*\nsasl.password=${p:HOME}":         "allowlist.pattern does not allow the environment variable HOME",
 		providers + "FileConfigProvider\nsasl.password=${p:/none:x}":                                                             "open /none",
-		providers + "FileConfigProvider\nsasl.password=${p:" + certificates + ":x}":                                              "has no property x",
+		providers + "FileConfigProvider\nsasl.password=${p:" + write(t, "other.properties", "y=1") + ":x}":                       "has no property x",
 		providers + "FileConfigProvider\nconfig.providers.p.param.allowed.paths=/usr\nsasl.password=${p:" + certificates + ":x}": "allowed.paths does not allow",
 		providers + "DirectoryConfigProvider\nsasl.password=${p:/usr:../etc/hostname}":                                           "is not the name of a file",
 		providers + "VaultConfigProvider\nsasl.password=${p:x:y}":                                                                "VaultConfigProvider",
@@ -104,7 +104,7 @@ func TestLoginWithJavaAndLibrdkafkaProperties(t *testing.T) {
 	for name, test := range map[string]struct{ text, want string }{
 		"CRLF line endings":          {strings.ReplaceAll(plain+"sasl.jaas.config="+module+"\\\n  username=\"a\" \\\n  password=\"s3cret\";\n", "\n", "\r\n"), "\x00a\x00s3cret"},
 		"CR line endings":            {strings.ReplaceAll(plain+"sasl.jaas.config="+module+"\\\n  username=\"a\" \\\n  password=\"s3cret\";\n", "\n", "\r"), "\x00a\x00s3cret"},
-		"Latin-1":                    {plain + "sasl.jaas.config=" + module + "username=\"a\" password=\"gr\xfcn\";", "\x00a\x00grün"},
+		"Latin-1 in a comment":       {plain + "# gr\xfcn\nsasl.jaas.config=" + module + `username="a" password="gr\u00fcn";`, "\x00a\x00grün"},
 		"UTF-8 with a BOM":           {"\ufeff" + plain + "sasl.jaas.config=" + module + "username=\"a\" password=\"grün\";", "\x00a\x00grün"},
 		"escapes":                    {plain + "sasl.jaas.config=" + module + `username='a' password="a\\$b\\tc";`, "\x00a\x00a$b\tc"},
 		"librdkafka, spaces":         {plain + "sasl.username=a \nsasl.password=b ", "\x00a\x00b "},

@@ -5,10 +5,11 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"hash"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
 // clientConfig is a parsed Kafka client properties file. Both the Java client's and librdkafka's keys are accepted.
@@ -108,7 +109,7 @@ func (c *clientConfig) recordPath(path string) {
 
 // readFile reads a file and adds its contents to the digest.
 func (c *clientConfig) readFile(path string) ([]byte, error) {
-	text, err := os.ReadFile(c.resolvePath(path))
+	text, err := input.Settings.ReadFile(c.resolvePath(path))
 	c.digest.Write(text)
 	return text, err
 }

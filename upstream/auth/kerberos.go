@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +21,7 @@ import (
 	"github.com/jcmturner/gokrb5/v8/keytab"
 	"github.com/jcmturner/gokrb5/v8/messages"
 	"github.com/jcmturner/gokrb5/v8/types"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/sasl"
 )
@@ -98,7 +98,7 @@ func (m *kerberosMechanism) readKeytab() (*keytab.Keytab, []int32, error) {
 		return nil, nil, &CredentialsError{"the keytab " + m.keytab, fmt.Sprintf(format, args...),
 			"list its keys with 'klist -ket', and correct it or the principal"}
 	}
-	file, err := os.ReadFile(m.keytab)
+	file, err := input.Settings.ReadFile(m.keytab)
 	if err != nil {
 		return fail("%v", errors.Unwrap(err))
 	}

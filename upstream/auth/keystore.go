@@ -12,7 +12,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/pavlo-v-chernykh/keystore-go/v4"
+	"golang.org/x/text/encoding/charmap"
 	"software.sslmate.com/src/go-pkcs12"
 )
 
@@ -41,7 +43,7 @@ func (s *keyStore) add(file []byte, pw passwords) error {
 	if bytes.HasPrefix(file, []byte{0xfe, 0xed, 0xfe, 0xed}) {
 		return s.addJKS(file, pw)
 	}
-	if text := decodeText(file); strings.Contains(text, "-----BEGIN") {
+	if text := input.Decode(file); strings.Contains(text, "-----BEGIN") {
 		return s.addPEM(text, pw.key)
 	}
 	return s.addPKCS12(file, pw)
@@ -99,15 +101,12 @@ func (s *keyStore) addCertificate(der []byte) {
 
 // latin1 encodes a password as the JKS library expects it, with one byte per character.
 func latin1(password string) ([]byte, error) {
-	var out []byte
-	for _, c := range password {
-		if c > 0xff {
-			return nil, errors.New("JKS passwords with characters outside Latin-1 are not supported: " +
-				"convert the store with 'keytool -importkeystore ... -deststoretype PKCS12'")
-		}
-		out = append(out, byte(c))
+	encoded, err := charmap.ISO8859_1.NewEncoder().Bytes([]byte(password))
+	if err != nil {
+		return nil, errors.New("JKS passwords with characters outside Latin-1 are not supported: " +
+			"convert the store with 'keytool -importkeystore ... -deststoretype PKCS12'")
 	}
-	return out, nil
+	return encoded, nil
 }
 
 func (s *keyStore) addPKCS12(file []byte, pw passwords) error {

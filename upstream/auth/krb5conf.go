@@ -15,6 +15,7 @@ import (
 
 	"github.com/jcmturner/gokrb5/v8/config"
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
 const maxIncludeDepth = 4
@@ -67,7 +68,7 @@ func (k *krb5Conf) read(c *clientConfig, path string, depth int) error {
 	}
 	var section string
 	var blocks []string // the names of the open braces
-	lines := strings.NewReplacer("\r", "\n", "{", "{\n", "}", "\n}\n").Replace(decodeText(text))
+	lines := strings.NewReplacer("\r", "\n", "{", "{\n", "}", "\n}\n").Replace(input.Decode(text))
 	for line := range strings.Lines(lines) {
 		line = strings.TrimSpace(line[:strings.IndexAny(line+"#", "#;")])
 		key, value, _ := strings.Cut(line, "=")

@@ -25,6 +25,7 @@ import (
 	"github.com/aws/smithy-go/logging"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/twmb/franz-go/pkg/sasl"
 	mskiam "github.com/twmb/franz-go/pkg/sasl/aws"
 )
@@ -178,7 +179,7 @@ func redactAWSError(err error, sessionToken string) error {
 	}
 	secrets := []string{sessionToken, os.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN"), os.Getenv("AWS_SESSION_TOKEN")}
 	for _, name := range []string{"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"} {
-		token, _ := os.ReadFile(os.Getenv(name))
+		token, _ := input.Settings.ReadFile(os.Getenv(name))
 		secrets = append(secrets, strings.TrimSpace(string(token)))
 	}
 	return errors.New(redact(err.Error(), secrets...))

@@ -5,11 +5,12 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
 // Outline describes a properties file that is meant for another machine, such as a pod, and what it needs there.
@@ -44,7 +45,7 @@ var (
 // ReadOutline reads a properties file without opening the files that it names, and checks what can be checked without
 // them. getenv returns the value of a variable on the other machine, or Unknown.
 func ReadOutline(path string, getenv func(name string) string) (*Outline, error) {
-	text, err := os.ReadFile(path)
+	text, err := input.Settings.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -1,27 +1,31 @@
 package auth
 
 import (
-	"bytes"
 	"errors"
 	"strconv"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
 // parseProperties parses a file like java.util.Properties, with the same comments, escapes, continuation lines and line
-// endings.
+// endings. Unlike Java, it reads UTF-8 instead of Latin-1. A comment may have any bytes.
 func parseProperties(file []byte) (map[string]string, error) {
 	found := map[string]string{}
-	for text := decodeText(file); text != ""; {
+	whole := input.Decode(file)
+	for text := whole; text != ""; {
+		before := whole[:len(whole)-len(text)]
 		var line string
 		line, text = logicalLine(text)
 		if line == "" {
 			continue
 		}
+		if !input.IsText(line) {
+			return nil, input.NotTextError(1 + strings.Count(before, "\n"))
+		}
+
 		end := indexUnescaped(line, "=: \t\f")
 		value := strings.TrimLeft(line[end:], " \t\f")
 		if value != "" && (value[0] == '=' || value[0] == ':') {
@@ -36,26 +40,6 @@ func parseProperties(file []byte) (map[string]string, error) {
 		}
 	}
 	return found, nil
-}
-
-// decodeText converts a file to a string. Each line is read as UTF-8 if it is valid, and otherwise as Latin-1, which
-// Java uses for all properties files. A byte order mark, as Windows tools write, selects the encoding and is removed.
-func decodeText(file []byte) string {
-	if len(file)%2 == 1 && (bytes.HasPrefix(file, []byte("\xff\xfe")) || bytes.HasPrefix(file, []byte("\xfe\xff"))) {
-		file = file[:len(file)-1] // a newline appended to UTF-16 must not become part of the last value
-	}
-	file, _, _ = transform.Bytes(unicode.BOMOverride(transform.Nop), file) // never fails
-	var text strings.Builder
-	for line := range bytes.Lines(file) {
-		if utf8.Valid(line) {
-			text.Write(line)
-			continue
-		}
-		for _, b := range line {
-			text.WriteRune(rune(b))
-		}
-	}
-	return text.String()
 }
 
 // logicalLine splits off the first line, joined with its continuation lines. A comment is returned as an empty line.

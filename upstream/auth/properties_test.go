@@ -9,21 +9,21 @@ import (
 // The expected values are what java.util.Properties returns.
 func TestPropertiesAreReadAsInJava(t *testing.T) {
 	for text, want := range map[string]map[string]string{
-		"a=1\r\nb : 2\rc 3\n\n  # no\n!=no\n":    {"a": "1", "b": "2", "c": "3"},
-		"a=1 \\\r\n  2\\\r\t3\\\\\nb=4 ":         {"a": `1 23\`, "b": "4 "},
-		"a==b=\nc\\=\\ d=e\n\\#f=\\g\\t\\:":      {"a": "=b=", "c= d": "e", "#f": "g\t:"},
-		"a=gr\xfcn\nb=gr\\u00fcn \\ud83d\\uDE00": {"a": "grün", "b": "grün 😀"},
-		"\ufeffa=grün\n# Stra\xdfe\nb=ü":         {"a": "grün", "b": "ü"}, // Java would read Latin-1
-		"\xff\xfea\x00=\x00\xfc\x00\n\x00":       {"a": "ü"},              // UTF-16, as PowerShell writes
-		"a=1\\":                                  {"a": "1"},
-		"a":                                      {"a": ""},
+		"a=1\r\nb : 2\rc 3\n\n  # no\n!=no\n": {"a": "1", "b": "2", "c": "3"},
+		"a=1 \\\r\n  2\\\r\t3\\\\\nb=4 ":      {"a": `1 23\`, "b": "4 "},
+		"a==b=\nc\\=\\ d=e\n\\#f=\\g\\t\\:":   {"a": "=b=", "c= d": "e", "#f": "g\t:"},
+		"a=grün\nb=gr\\u00fcn \\ud83d\\uDE00": {"a": "grün", "b": "grün 😀"},
+		"\ufeffa=grün\n# Stra\xdfe\nb=ü":      {"a": "grün", "b": "ü"}, // Java would read Latin-1
+		"\xff\xfea\x00=\x00\xfc\x00\n\x00":    {"a": "ü"},              // UTF-16, as PowerShell writes
+		"a=1\\":                               {"a": "1"},
+		"a":                                   {"a": ""},
 	} {
 		got, err := parseProperties([]byte(text))
 		if err != nil || !maps.Equal(got, want) {
 			t.Errorf("%q: got %q, want %q (%v)", text, got, want, err)
 		}
 	}
-	for _, text := range []string{`a=\u12`, `a=\u12x4`, `a=\u-123`} {
+	for _, text := range []string{`a=\u12`, `a=\u12x4`, `a=\u-123`, "a=gr\xfcn", "a\x00=\x001\x00"} {
 		if _, err := parseProperties([]byte(text)); err == nil {
 			t.Errorf("%q was accepted", text)
 		}
@@ -85,7 +85,7 @@ func FuzzProperties(f *testing.F) {
 	f.Add([]byte("a=1\\\r\n 2\n#b\nc : \\u00fc\xfc"), "gr\\ün =:\t")
 	f.Fuzz(func(t *testing.T, file []byte, value string) {
 		_, _ = parseProperties(file)
-		value = strings.ToValidUTF8(value, "")
+		value = strings.ReplaceAll(strings.ToValidUTF8(value, ""), "\x00", "")
 		escaped := strings.NewReplacer(
 			`\`,
 			`\\`,

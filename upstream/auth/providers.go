@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
 // variablePattern matches ${PROVIDER:KEY} and ${PROVIDER:PATH:KEY}, like Kafka's ConfigTransformer.
@@ -143,5 +145,5 @@ func (c *clientConfig) readSecretFile(dir, name string) (string, error) {
 		return "", fmt.Errorf("%s is not the name of a file in %s", name, dir)
 	}
 	text, err := c.readFile(filepath.Join(dir, name))
-	return strings.TrimRight(decodeText(text), "\r\n"), err
+	return strings.TrimRight(input.Decode(text), "\r\n"), err
 }

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
 // tlsConfig returns a TLS configuration with the trusted CAs and the client certificates.
@@ -127,7 +129,7 @@ func (c *clientConfig) loadCertDir(s *keyStore, path string, entries []os.DirEnt
 			continue
 		}
 		if text, err := c.readFile(file); err == nil {
-			_ = s.addPEM(decodeText(text), "")
+			_ = s.addPEM(input.Decode(text), "")
 		}
 	}
 }

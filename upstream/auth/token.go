@@ -7,23 +7,19 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 )
 
-const (
-	maxTokenResponseBytes = 1 << 20
-	maxQuotedBytes        = 300 // of a server's explanation in an error
-)
+const maxQuotedBytes = 300 // of a server's explanation in an error
 
 // A tokenSource supplies OAUTHBEARER tokens. See [credentialCache.get] for maxWait.
 type tokenSource interface {
@@ -45,8 +41,8 @@ type tokenFile struct {
 
 func (f *tokenFile) get(context.Context, string, time.Duration) (string, validity, error) {
 	source := "the token file " + f.path
-	text, err := os.ReadFile(f.path)
-	token := strings.TrimSpace(decodeText(text))
+	text, err := input.Settings.ReadFile(f.path)
+	token := strings.TrimSpace(input.Decode(text))
 	if last := f.last.Load(); last != nil && token == "" && time.Now().Before(jwtExpiry(*last)) {
 		return checkToken(*last, source)
 	}
@@ -207,7 +203,7 @@ func (e *tokenEndpoint) post(
 		return 0, nil, err
 	}
 	defer func() { _ = response.Body.Close() }()
-	body, err = io.ReadAll(io.LimitReader(response.Body, maxTokenResponseBytes))
+	body, err = input.TokenResponse.Read(response.Body)
 	return response.StatusCode, body, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"go.yaml.in/yaml/v3"
 )
@@ -82,7 +83,7 @@ func generatedFiles(dir string) (paths []string, err error) {
 			continue
 		}
 		path := filepath.Join(dir, entry.Name())
-		content, err := os.ReadFile(path)
+		content, err := input.Manifests.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}

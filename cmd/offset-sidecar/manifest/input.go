@@ -11,11 +11,10 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"go.yaml.in/yaml/v3"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 )
 
 // manifestFile is the parsed input, from all files together.
@@ -37,10 +36,15 @@ func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
 	if err != nil {
 		return nil, err
 	}
+	var size int64
 	for _, path := range paths {
 		name, content, err := c.ReadFile(path)
 		if err != nil {
 			return nil, err
+		}
+		size += int64(len(content))
+		if err := input.Manifests.Check(size); err != nil {
+			return nil, fmt.Errorf("the files together have %w", err)
 		}
 		if err := file.parse(name, content); err != nil {
 			return nil, err
@@ -54,6 +58,7 @@ func (f *manifestFile) listFiles(args []string) (paths []string, err error) {
 	if len(args) == 0 {
 		return []string{"-"}, nil
 	}
+	isListed := map[string]bool{}
 	for _, arg := range args {
 		found := []string{arg}
 		if info, statErr := os.Stat(arg); statErr == nil && info.IsDir() {
@@ -64,8 +69,8 @@ func (f *manifestFile) listFiles(args []string) (paths []string, err error) {
 		}
 
 		for _, path := range found {
-			isSame := func(other string) bool { return filepath.Clean(other) == filepath.Clean(path) }
-			if !slices.ContainsFunc(paths, isSame) {
+			if clean := filepath.Clean(path); !isListed[clean] {
+				isListed[clean] = true
 				paths = append(paths, path)
 			}
 		}
@@ -123,11 +128,11 @@ func renderFirst(command, dir string) string {
 
 // hasNoObjects reports whether a file is valid YAML in which nothing has a kind.
 func hasNoObjects(path string) bool {
-	content, err := os.ReadFile(path)
+	content, err := input.Manifests.ReadFile(path)
 	if err != nil {
 		return false
 	}
-	documents, err := decodeAll(string(content))
+	documents, err := decodeAll(input.Decode(content))
 	return err == nil && !slices.ContainsFunc(documents, func(d *yaml.Node) bool { return text(d, "kind") != "" })
 }
 
@@ -154,18 +159,21 @@ var helmTemplate = regexp.MustCompile(
 
 // parse adds the objects of one file.
 func (f *manifestFile) parse(name string, raw []byte) error {
-	if helmTemplate.Match(raw) {
+	content := input.Decode(raw)
+	if helmTemplate.MatchString(content) {
 		return fmt.Errorf("%s is a Helm template: %s", name, renderFirst("helm template", "CHART"))
 	}
-	if err := settings.CheckYAML(raw); err != nil {
+	if err := input.CheckText(content); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	content, _, _ := transform.String(unicode.BOMOverride(transform.Nop), string(raw)) // never fails
 	if !strings.HasSuffix(content, "\n") {
 		content += lineEnding(content)
 	}
 
 	documents, err := decodeAll(content)
+	if err := settings.CheckPasted(content, documents, err); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
 	switch {
 	case err != nil && strings.Contains(content, "{{"):
 		return fmt.Errorf("%s is not valid YAML; if it is a template, render it first (%w)", name, err)

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"go.yaml.in/yaml/v3"
 )
@@ -32,7 +33,7 @@ type login struct {
 
 // readLogin reads the --upstream-config file, and finds the variables and files that it names.
 func (w *workload) readLogin(file string) error {
-	content, err := os.ReadFile(file)
+	content, err := input.Settings.ReadFile(file)
 	if err != nil {
 		return err
 	}

@@ -2,13 +2,13 @@ package subcommand
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 	_ "time/tzdata" // the container image has no zone files
 
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
@@ -40,7 +40,7 @@ func SetLocalZone(lookup func(string) (string, bool)) {
 func ParseZone(tz string) (*time.Location, error) {
 	name := strings.TrimPrefix(tz, ":")
 	if strings.HasPrefix(name, "/") {
-		content, err := os.ReadFile(name)
+		content, err := input.Settings.ReadFile(name)
 		if err != nil {
 			return nil, fmt.Errorf("TZ is %q: %w", tz, err)
 		}

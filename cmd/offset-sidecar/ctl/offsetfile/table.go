@@ -1,7 +1,6 @@
 package offsetfile
 
 import (
-	"bytes"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -13,12 +12,9 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"golang.org/x/text/encoding"
-	unicodes "golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 )
 
 // This file parses offset tables from Kafka's tools, rpk, spreadsheets and editors. The columns are group, topic,
@@ -73,31 +69,17 @@ var (
 // decodeText converts UTF-8 or UTF-16 content to a string. It rejects legacy code pages, because a wrong guess would
 // change names.
 func decodeText(content []byte, errs *parseErrors) string {
-	if len(content) > 1 && (content[0] == 0) != (content[1] == 0) { // UTF-16 without a byte order mark
-		bom := "\xFF\xFE"
-		if content[0] == 0 {
-			bom = "\xFE\xFF"
-		}
-		content = append([]byte(bom), content...)
-	}
-	text, _, err := transform.Bytes(unicodes.BOMOverride(encoding.Nop.NewDecoder()), content)
-	if err != nil {
-		errs.add(errs.path, "%v", err)
-		return ""
-	}
-	if utf8.Valid(text) {
-		return string(text)
-	}
-	for n, line := range bytes.Split(text, []byte("\n")) {
-		if !utf8.Valid(line) {
+	text := input.Decode(content)
+	for n, line := range strings.Split(text, "\n") {
+		if !input.IsText(line) {
 			errs.add(errs.location(n+1),
-				"%.60q is not UTF-8. If the file uses a legacy code page such as Windows-1252, "+
+				"%.60q is not UTF-8. If the file is in Windows-1252, or in UTF-16 without a byte order mark, "+
 					`save it as UTF-8 ("CSV UTF-8" in a spreadsheet). To use these bytes unchanged, add --format bytes`,
-				bytes.TrimSpace(line))
-			break
+				strings.TrimSpace(line))
+			return ""
 		}
 	}
-	return ""
+	return text
 }
 
 // readTable parses text with each candidate separator and uses the one that can parse every row.

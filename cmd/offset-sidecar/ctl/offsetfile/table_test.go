@@ -32,7 +32,6 @@ func TestCommonTableFormatsAreParsed(t *testing.T) {
 		"byte order mark":      "\uFEFF" + threeRows,
 		"UTF-16":               inUTF16(threeRows, true, 1, 0),
 		"UTF-16, big endian":   inUTF16(threeRows, true, 0, 1),
-		"UTF-16 without BOM":   inUTF16(threeRows, false, 1, 0),
 		"CRLF":                 replaced("\n", "\r\n"),
 		"CR":                   replaced("\n", "\r"),
 		"no final newline":     strings.TrimSpace(threeRows),
@@ -161,6 +160,7 @@ func TestNamesRoundTripThroughFile(t *testing.T) {
 
 func TestAmbiguousTableIsRejected(t *testing.T) {
 	for text, want := range map[string]string{
+		inUTF16(threeRows, false, 1, 0):                              "UTF-16 without a byte order mark",
 		"g,t,0,1\nf\xfcr,t,0,1\n":                                    `f:2: "f\xfcr,t,0,1" is not UTF-8`,
 		"group,topic,partition,current-offset,new-offset\ng,t,0,1,2": `f:1: ambiguous offset column: both "current-offset" and "new-offset" match`,
 		"group,topic,partition\ng,t,0\n":                             "f:1: missing column: expected one named offset",
