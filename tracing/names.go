@@ -53,6 +53,7 @@ const (
 	Sidecars                            // daemon: sidecars that gossip reports alive
 	Voters                              // daemon: voters in the Raft configuration
 	VotersAlive                         // daemon: voters that gossip reports alive
+	VotersOnOneMachine                  // daemon: the most of those that share a machine
 	InSyncReplicas                      // daemon: replicas that commits wait for
 	RaftTerm                            // daemon: current Raft term
 	RaftContact                         // daemon: nanoseconds since the last contact with the Raft leader
@@ -134,6 +135,7 @@ var series = [seriesCount]struct {
 	Sidecars:              {"offset_sidecar_sidecars", gauge, "Live sidecars in the sidecar cluster, as seen by this sidecar."},
 	Voters:                {"offset_sidecar_voters", gauge, "Configured voters, live or not. Commits need a majority of them."},
 	VotersAlive:           {"offset_sidecar_voters_alive", gauge, "Live voters, as seen by this sidecar."},
+	VotersOnOneMachine:    {"offset_sidecar_voters_on_one_machine", gauge, "The most live voters that share a machine or Kubernetes node."},
 	InSyncReplicas:        {"offset_sidecar_in_sync_replicas", gauge, "In-sync replicas that commits wait for, including the active sidecar. 0 on all other sidecars."},
 	RaftTerm:              {"offset_sidecar_raft_term", gauge, "Current Raft term, which increases with each election. 0 on a forwarder."},
 	RaftContact:           {"offset_sidecar_raft_last_contact_seconds", durationGauge, "Time since this voter or standby last heard from the active sidecar. 0 on the active sidecar."},

@@ -35,6 +35,14 @@ groups:
           summary: Commits in {{ $labels.job }} will stop if one more voter is lost.
           do: Restart or add sidecars until at least three are up. `offset-sidecar members` shows which are missing.
 
+      - alert: OffsetSidecarQuorumOnOneNode
+        expr: offset_sidecar_voters_on_one_machine > 1 and 2 * offset_sidecar_voters_on_one_machine >= offset_sidecar_voters and offset_sidecar_active == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} voters of {{ $labels.job }} share a node. If it fails, the groups stop on all other nodes too."
+          do: "`offset-sidecar members` shows each voter's machine. Move one of those that share it. On Kubernetes, delete its pod once another node has capacity."
+
       - alert: OffsetSidecarCommitsTimeOut
         expr: increase(offset_sidecar_commit_timeouts_total[5m]) > 0
         for: 2m

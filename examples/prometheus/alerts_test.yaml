@@ -15,6 +15,7 @@ tests:
       - {series: 'offset_sidecar_sidecars{job="a", instance="1"}', values: 3x30}
       - {series: 'offset_sidecar_voters{job="a", instance="1"}', values: 3x30}
       - {series: 'offset_sidecar_voters_alive{job="a", instance="1"}', values: 3x30}
+      - {series: 'offset_sidecar_voters_on_one_machine{job="a", instance="1"}', values: 2x10 1x20}
       - {series: 'offset_sidecar_commit_timeouts_total{job="a", instance="1"}', values: 7x30}
       - {series: 'offset_sidecar_fsync_duration_seconds_bucket{job="a", instance="1", le="0.003"}', values: 0+100x30}
       - {series: 'offset_sidecar_fsync_duration_seconds_bucket{job="a", instance="1", le="+Inf"}', values: 0+100x30}
@@ -62,6 +63,7 @@ tests:
       - {series: 'offset_sidecar_sidecars{job="few", instance="1"}', values: 2x30}
       - {series: 'offset_sidecar_voters{job="few", instance="1"}', values: 3x30}
       - {series: 'offset_sidecar_voters_alive{job="few", instance="1"}', values: 2x30}
+      - {series: 'offset_sidecar_voters_on_one_machine{job="few", instance="1"}', values: 2x30}
       - {series: 'offset_sidecar_commit_timeouts_total{job="few", instance="1"}', values: 0+1x30}
       - {series: 'offset_sidecar_fsync_duration_seconds_bucket{job="few", instance="1", le="0.1"}', values: 0+50x30}
       - {series: 'offset_sidecar_fsync_duration_seconds_bucket{job="few", instance="1", le="1"}', values: 0+100x30}
@@ -87,6 +89,7 @@ tests:
           - {labels: '{alertname="OffsetSidecarAllGone"}', value: 1}
           - {labels: '{alertname="OffsetSidecarTwoActive"}', value: 1}
           - {labels: '{alertname="OffsetSidecarOneMoreLossStopsCommits"}', value: 1}
+          - {labels: '{alertname="OffsetSidecarQuorumOnOneNode"}', value: 1}
           - {labels: '{alertname="OffsetSidecarCommitsTimeOut"}', value: 1}
           - {labels: '{alertname="OffsetSidecarSlowDisk"}', value: 1}
           - {labels: '{alertname="OffsetSidecarDiskNearlyFull"}', value: 1}

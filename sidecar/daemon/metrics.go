@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -21,24 +22,27 @@ func (s *Sidecar) updateGauges() {
 		return
 	}
 	var alive, voters, votersAlive, inSync int64
-	for _, m := range s.node().Members() {
+	members := s.node().Members()
+	for _, m := range members {
 		voter, up := m.Role == replicate.RoleVoter, m.State == "alive"
 		alive += boolToInt(up)
 		voters += boolToInt(voter)
 		votersAlive += boolToInt(voter && up)
 		inSync += boolToInt(m.Tracked && m.InSync)
 	}
+	_, onOneMachine := status.BusiestMachine(status.MembersOf(members, s.node().ID()))
 	f := s.node().Stats()
 	for series, value := range map[tracing.Series]int64{
-		tracing.UpstreamBrokers: int64(len(s.upstream.Brokers().Brokers)),
-		tracing.Sidecars:        alive,
-		tracing.Voters:          voters,
-		tracing.VotersAlive:     votersAlive,
-		tracing.InSyncReplicas:  inSync,
-		tracing.RaftTerm:        int64(f.Term),
-		tracing.RaftContact:     int64(f.Contact),
-		tracing.StoreBytes:      f.StoreBytes,
-		tracing.DiskFree:        f.DiskFree,
+		tracing.UpstreamBrokers:    int64(len(s.upstream.Brokers().Brokers)),
+		tracing.Sidecars:           alive,
+		tracing.Voters:             voters,
+		tracing.VotersAlive:        votersAlive,
+		tracing.VotersOnOneMachine: int64(onOneMachine),
+		tracing.InSyncReplicas:     inSync,
+		tracing.RaftTerm:           int64(f.Term),
+		tracing.RaftContact:        int64(f.Contact),
+		tracing.StoreBytes:         f.StoreBytes,
+		tracing.DiskFree:           f.DiskFree,
 	} {
 		s.metrics.Set(series, value)
 	}

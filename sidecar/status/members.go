@@ -198,7 +198,35 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 		parts = append(parts, "active is "+c.active)
 	}
 
-	return strings.Join(parts, ", ") + c.failoverNote(autoRecover) + ClientACLsNote(members)
+	return strings.Join(parts, ", ") + c.failoverNote(autoRecover) + MachineNote(members) + ClientACLsNote(members)
+}
+
+// BusiestMachine returns the machine with the most running voters, and their number.
+func BusiestMachine(members []Member) (machine string, voters int) {
+	counts := map[string]int{}
+	for _, m := range members {
+		if m.Role != replicate.RoleVoter || !m.alive() || m.Machine == "" {
+			continue
+		}
+		counts[m.Machine]++
+		if counts[m.Machine] > voters {
+			machine = m.Machine
+			voters = counts[m.Machine]
+		}
+	}
+	return machine, voters
+}
+
+// MachineNote returns a warning to append to the summary if voters share a machine, and the others are no majority
+// without them. Otherwise it returns "".
+func MachineNote(members []Member) string {
+	machine, shared := BusiestMachine(members)
+	voters := takeCensus(members).voters
+	if shared < 2 || 2*shared < voters {
+		return ""
+	}
+	return fmt.Sprintf("; one machine holds the quorum (%s has %d of %d voters): move a voter to another node",
+		machine, shared, voters)
 }
 
 // ClientACLsNote returns a warning to append to the summary if only some running sidecars check ACLs, or "". The

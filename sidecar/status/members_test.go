@@ -130,3 +130,27 @@ func TestSummaryNamesSidecarsThatLackClientACLs(t *testing.T) {
 		}
 	}
 }
+
+func TestSummaryNamesTheMachineThatHoldsTheQuorum(t *testing.T) {
+	for machines, want := range map[string]string{
+		"a b c":     "",
+		"a b b":     "b has 2 of 3 voters",
+		"a a a":     "a has 3 of 3 voters",
+		"a a b b c": "",
+		"a b a c a": "a has 3 of 5 voters",
+		"a":         "",
+	} {
+		names := strings.Fields(machines)
+		infos := voters(len(names)+1, func(m []replicate.MemberInfo) {
+			for i, name := range append(names, "a") {
+				m[i].Machine = name
+			}
+			m[len(names)].Role = replicate.RoleStandby
+		})
+		summary := Summarize(MembersOf(infos, ""), "", false)
+		_, note, _ := strings.Cut(summary, "; one machine holds the quorum (")
+		if got, _, _ := strings.Cut(note, ")"); got != want {
+			t.Errorf("voters on %s: got %q, want a note with %q", machines, summary, want)
+		}
+	}
+}
