@@ -84,3 +84,44 @@ func TestFetchesWaitOnceAfterALongOutage(t *testing.T) {
 		}
 	})
 }
+
+func TestFetchesWaitForACoordinatorAfterAGap(t *testing.T) {
+	const never = time.Hour
+	for name, c := range map[string]struct{ coordinatorAfter, confirmedAfter, want time.Duration }{
+		"a coordinator is found":      {coordinatorAfter: 6100 * time.Millisecond, want: 10250 * time.Millisecond},
+		"none is found":               {coordinatorAfter: never, want: 15 * time.Second},
+		"the cluster is confirmed":    {confirmedAfter: 7 * time.Second, want: 7 * time.Second},
+		"the cluster stays uncertain": {confirmedAfter: never, want: 15 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, network *memnet.Host, config proxy.Config) {
+				kafka, err := kfake.NewCluster(kfake.Ports(9001), kfake.ListenFn(network.Listen))
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer kafka.Close()
+				began := time.Now()
+				s := start(t, config, func(s *testProxy) { s.brokers.set(upstream.Broker{Host: "127.0.0.1", Port: 9001}) })
+				defer s.stop()
+				s.DelayFetchesWhile(func() bool { return time.Since(began) < c.confirmedAfter })
+				client, fetch := dialPatiently(t, s.Addrs()[0]), versioned(kmsg.NewPtrFetchRequest(), 11)
+				defer client.Close()
+
+				if c.coordinatorAfter > 0 {
+					s.echo.set(false, 1)
+					defer time.AfterFunc(c.coordinatorAfter, func() { s.echo.set(true, 2) }).Stop()
+				}
+				if client.call(fetch); time.Since(began) != 0 {
+					t.Errorf("a fetch without a gap took %v", time.Since(began))
+				}
+
+				s.SimulateSuspension(time.Minute)
+				client.call(fetch)
+				client.call(fetch)
+				if took := time.Since(began); took != c.want {
+					t.Errorf("two fetches took %v, want %v", took, c.want)
+				}
+			})
+		})
+	}
+}

@@ -23,6 +23,9 @@ func (s *Sidecar) openWatcher() error {
 	if (p.Arbiter || p.AutoRecover) && p.Role != replicate.RoleClient {
 		s.stopWatcher = s.start(s.followWatcher)
 	}
+	if p.AutoRecover && p.Role != replicate.RoleClient {
+		s.proxy.DelayFetchesWhile(func() bool { return s.watcher.MayBeSuperseded(s.upstream.LastOutage()) })
+	}
 	return nil
 }
 

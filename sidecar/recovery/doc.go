@@ -16,6 +16,8 @@
 // A replica stays in sync only while it would notice another active sidecar. That ends when it is suspended, or has
 // neither heard the active sidecar nor read the lease for one lease session.
 //
+// A sidecar that has been cut off from Kafka reads the lease once afterward, even if it has an active sidecar.
+//
 // Neither the lease nor the election is a lock, because a sidecar can be suspended at any time. So a second cluster
 // can come into being. It serves no groups while the first holds the lease, and rule 1 ends one of the two.
 //

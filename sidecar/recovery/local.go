@@ -50,7 +50,7 @@ type Local struct {
 // State implements Environment.
 func (l *Local) State() State {
 	own := l.Status().ClusterID
-	return State{
+	state := State{
 		Cluster:     own,
 		Met:         l.ClustersMet(),
 		WasMember:   l.WasMember(),
@@ -58,6 +58,10 @@ func (l *Local) State() State {
 		Contested:   own != "" && l.seesRival(),
 		PeersListed: l.Scope() != "" && l.LastJoin().Outcome != replicate.JoinPending,
 	}
+	if !l.Upstream.Unreachable() {
+		state.OutageEndedAt = l.Upstream.LastOutage()
+	}
+	return state
 }
 
 // seesRival reports whether the peers or the lease show another cluster with the same name.

@@ -23,6 +23,8 @@ type State struct {
 	Active      bool     // it is active, or connected to the active sidecar
 	Contested   bool     // there are signs of another cluster with the same name
 	PeersListed bool     // it has tried --join, which lists all running sidecars, as a Kubernetes Service does
+
+	OutageEndedAt time.Time // when it last got through to Kafka again; zero during an outage
 }
 
 func (s State) isNew() bool { return s.Cluster == "" && len(s.Met) == 0 && !s.WasMember }

@@ -55,8 +55,9 @@ type Watcher struct {
 	Config Config
 	Logger *slog.Logger
 
-	reason atomic.Pointer[string]
-	met    []string // every cluster that State.Met has listed
+	reason    atomic.Pointer[string]
+	checkedAt atomic.Pointer[time.Time] // the start of the last round that has asked Kafka, and found no reason to act
+	met       []string                  // every cluster that State.Met has listed
 }
 
 // Reason returns what the sidecar is waiting for, or "". It is safe for concurrent use.
@@ -65,6 +66,16 @@ func (w *Watcher) Reason() string {
 		return *reason
 	}
 	return ""
+}
+
+// MayBeSuperseded reports whether the sidecar has yet to find out if the others have recovered the cluster without it,
+// during an outage that lasted until the given time. It needs Config.Recover, and is safe for concurrent use.
+func (w *Watcher) MayBeSuperseded(lastOutage time.Time) bool {
+	if lastOutage.IsZero() {
+		return false
+	}
+	checkedAt := w.checkedAt.Load()
+	return checkedAt == nil || checkedAt.Before(lastOutage)
 }
 
 // Next blocks until the sidecar must act. It returns false if ctx is done first.
@@ -116,16 +127,18 @@ type watch struct {
 // round observes and decides once. While all is well, it does not involve Kafka.
 func (w *watch) round(ctx context.Context) Order {
 	state := w.refreshState()
-	mayHaveToRejoin := w.Config.Recover && state.Contested
+	mayHaveToRejoin := w.Config.Recover && (state.Contested || w.MayBeSuperseded(state.OutageEndedAt))
 	if state.Active && !mayHaveToRejoin {
 		w.record(observation{at: time.Now(), active: true})
 		return Order{Plan: carryOn}
 	}
 
+	began := time.Now()
 	view := w.observe(ctx, state)
 	plan := w.makePlan(ctx, view)
 	switch plan.Action {
 	case Wait:
+		w.checkedAt.Store(&began)
 		w.env.Search(ctx, view.Lease)
 		return Order{Plan: plan}
 	case Rejoin:
