@@ -23,7 +23,7 @@ type CommitHistory struct {
 	Upstream bool `json:"offsets_upstream,omitempty"`
 	// Transactional is set if that is only because of its transactions, whose outcomes the sidecars copy.
 	Transactional bool `json:"transactional,omitempty"`
-	// MarksImports is false in the histories of versions up to 0.5.0, which never set [group.Commit.Imported].
+	// MarksImports is always true. Without it, the commands of 0.8.0 distrust [group.Commit.Imported].
 	MarksImports bool `json:"marks_imports,omitempty"`
 
 	// Earlier has each partition's last commit before the selected period, if that is known.
