@@ -15,8 +15,7 @@ import (
 // Admission control therefore limits the bytes decoded at a time across all clients. Other requests wait undecoded, and
 // reading from their clients stops. Rebalance requests bypass the limit: they are small, and they wait for each other.
 
-// admission is a FIFO semaphore over the bytes of frames that have been decoded but not yet answered. It is safe for
-// concurrent use.
+// admission is a FIFO semaphore over the bytes of frames. It is safe for concurrent use.
 type admission struct {
 	mu      sync.Mutex
 	limit   int64 // 0 means no limit
@@ -44,6 +43,12 @@ func (a *admission) acquire(n int64) *admissionWaiter {
 }
 
 func (a *admission) fits(n int64) bool { return a.limit == 0 || a.used == 0 || a.used+n <= a.limit }
+
+func (a *admission) hasWaiters() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.waiting) > 0
+}
 
 // free returns n bytes and admits the waiters that now fit.
 func (a *admission) free(n int64) {

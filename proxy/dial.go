@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
@@ -15,8 +16,9 @@ import (
 )
 
 const (
-	dialTimeout      = 3 * time.Second        // for connect and ApiVersions, across all addresses
+	dialTimeout      = 3 * time.Second        // for a broker that is down, and until any broker accepts the connection
 	dialStagger      = 250 * time.Millisecond // delay before trying the next address in parallel
+	maxParallelDials = 3                      // for one connection
 	maxVersionsBytes = 1 << 20                // size limit of an ApiVersions response
 )
 
@@ -43,76 +45,102 @@ type dialResult struct {
 }
 
 // dialFirst connects to the first of addrs that responds to ApiVersions. If an address is slow, the next is tried in
-// parallel. On error, the result holds the address that failed last, or the first one after a timeout.
+// parallel, unless the cluster is known to be slow. After dialTimeout, it only waits for the addresses that it has
+// tried. On error, the result holds the address that failed last, or the first one if ctx has ended.
 func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) (dialResult, error) {
 	if len(addrs) == 0 {
 		return dialResult{}, errNoAddress
 	}
 
-	ctx, cancel := dns.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-
-	type result struct {
-		dialResult
-		err error
-	}
-
-	results := make(chan result)
-	attempt := func(addr string) {
-		defer p.running.Done()
-		r, err := p.connect(ctx, addr, login)
-		select {
-		case results <- result{r, err}:
-		case <-ctx.Done():
-			// Another address has won, or time is up, so nobody will use this connection.
-			if err == nil {
-				_ = r.conn.Close()
-			}
-		}
-	}
-
+	results := make(chan dialAttempt)
 	stagger := time.NewTimer(0)
 	defer stagger.Stop()
+	overdue := time.NewTimer(dialTimeout)
+	defer overdue.Stop()
 
-	started := 0
-	failed := 0
+	began := time.Now()
+	untried := addrs
+	var pending []string
 	for {
 		select {
 		case <-stagger.C:
-			if started < len(addrs) {
-				p.running.Add(1)
-				go attempt(addrs[started])
-				started++
-				stagger.Reset(dialStagger)
+			if len(untried) > 0 && len(pending) < maxParallelDials {
+				addr := untried[0]
+				untried = untried[1:]
+				pending = append(pending, addr)
+				p.running.Go(func() { p.attemptDial(ctx, addr, login, results) })
+				if !p.health.isSlow() {
+					stagger.Reset(dialStagger)
+				}
+			}
+		case <-overdue.C:
+			untried = nil
+			for _, addr := range pending {
+				p.suspectUnlessSlow(addr, fmt.Errorf("no response within %v", dialTimeout))
 			}
 		case r := <-results:
 			if r.err == nil {
 				p.table.learnVersions(r.addr, r.versions)
 				p.health.clear(r.addr)
+				if time.Since(began) > retryTimeout {
+					p.health.noteSlow()
+				}
 				return r.dialResult, nil
 			}
-			failed++
-			if failed == len(addrs) {
+
+			at := slices.Index(pending, r.addr)
+			pending = slices.Delete(pending, at, at+1)
+			if time.Since(began) >= dialTimeout {
+				untried = nil
+			}
+			if len(pending)+len(untried) == 0 {
 				return r.dialResult, r.err
 			}
 			// After a failure, the next address need not wait for its turn.
-			if started < len(addrs) {
-				stagger.Reset(0)
-			}
+			stagger.Reset(0)
 		case <-ctx.Done():
-			if p.ctx.Err() == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				p.suspect(addrs[0], fmt.Errorf("no response within %v", dialTimeout))
-			}
 			return dialResult{addr: addrs[0]}, fmt.Errorf("connect to %s: %w", addrs[0], ctx.Err())
 		}
 	}
 }
 
+type dialAttempt struct {
+	dialResult
+	err error
+}
+
+// attemptDial connects to one address for dialFirst.
+func (p *Proxy) attemptDial(ctx context.Context, addr string, login loginMode, results chan<- dialAttempt) {
+	timeout := slowTimeout
+	if p.health.isDown(addr) {
+		timeout = dialTimeout
+	}
+
+	r, err := p.connect(ctx, addr, login, timeout)
+	select {
+	case results <- dialAttempt{r, err}:
+	case <-ctx.Done():
+		// Another address has won, or the caller has left, so nobody will use this connection.
+		if err == nil {
+			_ = r.conn.Close()
+		}
+	}
+}
+
 // connect dials addr, logs in unless the client will, and fetches the broker's API versions.
-func (p *Proxy) connect(ctx context.Context, addr string, login loginMode) (reached dialResult, err error) {
+func (p *Proxy) connect(
+	ctx context.Context, addr string, login loginMode, timeout time.Duration,
+) (reached dialResult, err error) {
+	ctx, cancel := dns.WithTimeout(ctx, timeout)
+	defer cancel()
+	dialCtx, cancelDial := dns.WithTimeout(ctx, dialTimeout)
+	defer cancelDial()
+
 	reached.addr = addr
 	p.metrics.Add(tracing.UpstreamDials, 1)
-	conn, err := p.config.Dial(ctx, "tcp", addr)
+	conn, err := p.config.Dial(dialCtx, "tcp", addr)
 	if err == nil && p.table.isSelf(conn.RemoteAddr(), conn.LocalAddr()) {
 		_ = conn.Close()
 		err = errSelfLoop
@@ -160,6 +188,7 @@ func (p *Proxy) dialFailed(ctx context.Context, addr string, err error) {
 		return
 	}
 	p.suspect(addr, err)
+	p.health.markDown(addr)
 }
 
 // negotiateVersions fetches a broker's API versions. A broker that does not support the request's version responds in

@@ -33,6 +33,8 @@
 //     and sends requests that any broker can serve to another broker.
 //   - While no broker responds, Metadata comes from a cache, or waits if its topics are not cached. The proxy never
 //     claims that a topic does not exist, and it waits for a broker that is only slow (outage.go).
+//   - A slow request is copied to at most two other brokers, and the first response is used (copies.go). While that has
+//     recently been of no use, nothing is copied (health.go).
 //
 // The proxy decodes records only to extract trace contexts (recordtraces.go), and never retries a write that a broker
 // may have executed. It knows nothing about raft or the storage engine, and persists small values through a [Store].
@@ -78,7 +80,8 @@
 // (splice.go). Smaller ones are buffered, and ready responses share one write. Large ShareFetch responses are scanned
 // as they stream by, because they end with broker addresses (relayShareFetch). A response to a Produce with acks=0,
 // or to a request that has timed out, is discarded (stray.go). With a memory limit, the kernel's socket buffers share a
-// budget (buffers.go).
+// budget (buffers.go). So do the large responses that cannot be streamed, such as lists of all topics
+// (wholeresponse.go).
 //
 // An idle writer blocks reading the upstream connection, instead of waiting for the reader's signal, in three cases:
 //
@@ -106,9 +109,10 @@
 //	listening            proxy, listener, brokerports, clienttls
 //	a connection         conn, requests, responses, inflight, slot, sleeper
 //	routing              route, dispatch, versions, protocols, unsupported, translate, findcoordinator, placement
-//	the data path        relayrequest, relayresponse, splice, buffers, socket_*, noacks, stray, suspend, throttle, filter
+//	the data path        relayrequest, relayresponse, wholeresponse, splice, buffers, socket_*, noacks, stray, suspend,
+//	                     throttle, filter
 //	brokers              brokertable, brokerstore, brokerversions, upstreams, upstreamconn, dial
-//	failing brokers      brokerwait, retry, health, outage
+//	failing brokers      brokerwait, retry, copies, late, health, outage
 //	topics               topic, topiccache, topiclist, byname
 //	group requests       session, call, calltimeout, delivery, admission, parked, joinbackoff, backend, ask, view
 //	other sidecars       forward, link, linkpause, stream, peers, peerconns, peerio
@@ -123,7 +127,9 @@
 //	per listening socket          acceptFrom
 //	per client connection         readRequests, writeResponses
 //	per upstream connection       dial, until it is up
-//	per suspected broker          probe, until it responds
+//	per suspected broker          probe and followBrokers, until it responds
+//	per copied request            watchLateResponse
+//	per large response            closeIfStuck
 //	per remote active sidecar     maintainLink, which also reads the link
 //	per link                      write, closeIfSilent
 //	per peer connection           ServePeer, which reads, and write

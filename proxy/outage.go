@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"errors"
-	"os"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
@@ -53,8 +51,8 @@ func (c *conn) awaitSlowUpstream(s *slot, cached kmsg.Response) error {
 		// The broker is up, so this connection may be half-open. The request is repeated once on a new one.
 		if !retried {
 			retried = true
-			if frame, _, err := c.proxy.roundTrip(c.ctx, []string{up.addr}, s); err == nil {
-				return c.deliver(s, frame)
+			if isSettled, err := c.tryBrokers(s, []string{up.addr}); isSettled {
+				return err
 			}
 		}
 	}
@@ -79,31 +77,11 @@ func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error 
 		if c.pollLateResponse(s.upstream) {
 			return c.relayLate(s)
 		}
-		if frame, err := c.tryHealthyBrokers(s, ""); err == nil {
-			return c.deliver(s, frame)
+		if isSettled, err := c.tryHealthyBrokers(s, ""); isSettled {
+			return err
 		}
 	}
 	return cause
-}
-
-// pollLateResponse waits for up to outagePoll, and reports whether a response that had timed out is now arriving.
-func (c *conn) pollLateResponse(up *upstreamConn) bool {
-	if !up.awaitsLateResponse() {
-		c.pause(outagePoll)
-		return false
-	}
-	up.setReadTimeout(outagePoll)
-	err := up.in.fill(responseHeaderBytes)
-	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		up.markBroken()
-	}
-	return err == nil
-}
-
-// relayLate relays the response to a request that had timed out, instead of discarding it.
-func (c *conn) relayLate(s *slot) error {
-	s.upstream.late.remove()
-	return c.relay(s)
 }
 
 // respondCached writes a cached response, merged with the local offsets topic if the request includes it.

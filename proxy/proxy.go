@@ -45,6 +45,7 @@ type Config struct {
 	MaxGroupFrame   int32           // size limit of a group or offset request
 	MaxDecoded      int64           // group request bytes decoded at a time across all clients; 0 means no limit
 	SocketMemory    int64           // bytes by which all socket buffers may grow (buffers.go); 0 means no limit
+	ResponseMemory  int64           // bytes of large responses in memory at a time (wholeresponse.go); 0 means no limit
 	MaxInflight     int             // outstanding requests per connection, at most 64
 	MaxConnections  int             // limit on client connections
 	UpstreamTimeout time.Duration   // longest time without upstream progress, on top of the request's own wait
@@ -149,7 +150,8 @@ type Proxy struct {
 	peerConns    peerConns
 	mover        frameMover
 	buffers      bufferBudget
-	admission    admission
+	admission    admission // of group requests that have been decoded but not yet answered
+	responses    admission // of large responses that are in memory
 	clients      clientRegistry
 	leaveMu      slowlock.Mutex // held while members are removed (leave.go)
 	txnTurns     txnTurns
@@ -203,6 +205,7 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 
 	p.buffers.limit = int(config.SocketMemory)
 	p.admission.limit = config.MaxDecoded
+	p.responses.limit = config.ResponseMemory
 	if config.Tracer != nil && config.RecordLinks {
 		p.recordTraces = &recordTraces{tracer: config.Tracer}
 	}

@@ -50,19 +50,15 @@ func (c *conn) relay(s *slot) error {
 	switch {
 	case s.apiKey == keyShareFetch && total >= spliceThreshold:
 		return c.relayShareFetch(s, total)
-	case s.split != nil && s.apiKey == keyFetch && !c.proxy.wantsRecords(s):
+	case c.proxy.wantsRecords(s) && size <= int(c.proxy.config.MaxFrame) && c.takeFreeMemory(total):
+		// Records never wait for memory. If there is none, they go without links.
+		return c.relayFromMemory(s, total)
+	case s.split != nil && s.apiKey == keyFetch:
 		return c.relayMergedFetch(s, total)
-	case c.proxy.needsWholeResponse(s):
+	case needsWholeResponse(s):
 		return c.relayWhole(s, total)
 	}
 	return c.moveResponse(up, total)
-}
-
-// needsWholeResponse reports whether the proxy changes or reads the slot's response, and so cannot stream it.
-func (p *Proxy) needsWholeResponse(s *slot) bool {
-	changesIt := s.rewrite || s.split != nil
-	readsIt := p.wantsRecords(s) || s.apiKey == keyAddOffsetsToTxn || isLogin(s.apiKey)
-	return changesIt || readsIt
 }
 
 // moveResponse transfers n response bytes from up to the client. Only small responses go through the write buffer,
@@ -282,96 +278,6 @@ func (c *conn) fillResponse(up *upstreamConn, n int, timeout time.Duration) erro
 		}
 		up.setReadTimeout(left)
 	}
-}
-
-// relayWhole buffers a whole response, rewrites its broker addresses and relays it. Fetch responses take this path
-// only with --trace-record-links.
-func (c *conn) relayWhole(s *slot, total int) error {
-	up := s.upstream
-	if total-4 > int(c.proxy.config.MaxFrame) {
-		return protocolErrorf(tracing.ProtocolErrorUpstream,
-			"upstream %s response of %d bytes exceeds --max-frame (%d)",
-			kmsg.NameForKey(s.apiKey), total-4, c.proxy.config.MaxFrame)
-	}
-
-	frame, err := c.readWholeResponse(up, total)
-	if err != nil {
-		up.markBroken()
-		return c.handleNoResponse(s, err)
-	}
-
-	c.proxy.metrics.Add(tracing.CopiedBytes, int64(total))
-	if isLogin(s.apiKey) {
-		return c.relayLogin(s, frame[4:])
-	}
-	if c.proxy.wantsRecords(s) {
-		c.proxy.learnRecords(s, frame[4:])
-	}
-
-	if s.apiKey == keyAddOffsetsToTxn {
-		c.observeAddOffsets(s, frame[4:])
-	}
-
-	rewritten, err := c.proxy.rewrite(s, frame[4:])
-	if errors.Is(err, errNoBrokers) {
-		// A client with its own login cannot use another broker.
-		if s.request == nil {
-			return c.failAfterDelay(err)
-		}
-
-		return c.retryElsewhere(s, up.addr, err)
-	}
-	if err != nil {
-		return badResponseError(err)
-	}
-	return c.deliver(s, rewritten)
-}
-
-// readWholeResponse consumes a response and returns its frame, which is valid until the next read from up.
-func (c *conn) readWholeResponse(up *upstreamConn, total int) ([]byte, error) {
-	up.setReadTimeout(c.proxy.config.UpstreamTimeout)
-	if total > largeBuffer {
-		return up.in.readWhole(total)
-	}
-
-	if err := c.fillResponse(up, total, c.proxy.config.UpstreamTimeout); err != nil {
-		return nil, err
-	}
-	frame := up.in.buffered()[:total]
-	up.in.take(total)
-	return frame, nil
-}
-
-// rewrite replaces the broker addresses in a response with listener addresses, opening listeners for new brokers first.
-func (p *Proxy) rewrite(s *slot, frame []byte) ([]byte, error) {
-	if !s.rewrite {
-		return frame, nil
-	}
-	if s.apiKey == keyMetadata {
-		endpoints, err := wire.Endpoints(s.apiKey, s.version, frame)
-		if err != nil {
-			return nil, err
-		}
-
-		if len(endpoints) == 0 {
-			// librdkafka never recovers from such a response (librdkafka#5301).
-			return nil, errNoBrokers
-		}
-		p.table.learnBrokers(endpoints, allBrokers)
-	}
-
-	// Other responses rarely name a new broker, so they are searched for one only if the rewrite fails.
-	rewritten, err := wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
-	if errors.Is(err, wire.ErrUnknownNode) && s.apiKey != keyMetadata {
-		endpoints, endpointsErr := wire.Endpoints(s.apiKey, s.version, frame)
-		if endpointsErr != nil {
-			return nil, err
-		}
-
-		p.table.learnBrokers(endpoints, someBrokers)
-		rewritten, err = wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
-	}
-	return rewritten, err
 }
 
 func badResponseError(err error) error {

@@ -237,10 +237,14 @@ func (c *conn) respondFromBroker(s *slot) error {
 }
 
 // respondWithVersions responds to ApiVersions once the dial has fetched the broker's versions. If the dial fails, the
-// client gets assumedVersions.
+// client gets assumedVersions. It waits for a slow dial only while no broker's versions are known.
 func (c *conn) respondWithVersions(s *slot) error {
-	for !s.upstream.dialDone() {
-		if err := c.waitForWork(s, s.upstream.ready, time.Time{}); err != nil {
+	var until time.Time
+	if c.proxy.table.versionInfo(c.listener.node).upstream != nil {
+		until = s.deadline(dialTimeout)
+	}
+	for !s.upstream.dialDone() && (until.IsZero() || time.Now().Before(until)) {
+		if err := c.waitForWork(s, s.upstream.ready, until); err != nil {
 			return err
 		}
 	}

@@ -1,15 +1,11 @@
 package proxy
 
 import (
-	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
-	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -28,6 +24,9 @@ func (c *conn) handleNoResponse(s *slot, cause error) error {
 	case !up.dialDone():
 		// The request will still be sent if the dial succeeds.
 		up.late.add()
+		if c.awaitSlowCluster(s) {
+			return c.relayLate(s)
+		}
 		return c.handleUnsent(s, cause)
 	case !up.dialSucceeded.Load():
 		return c.handleUnsent(s, cause)
@@ -56,11 +55,22 @@ func (c *conn) handleUnsent(s *slot, cause error) error {
 func (c *conn) handleStalled(s *slot, cause error) error {
 	up := s.upstream
 	up.late.add()
-	c.proxy.suspect(up.addr, cause)
-
 	if !s.mayRepeatElsewhere() {
+		c.proxy.suspect(up.addr, cause)
 		return cause
 	}
+
+	// All topics take any broker long to list, so it is enough that this one responds to its probe.
+	if s.listsAllTopics() && !c.proxy.health.isSlow() {
+		c.proxy.suspect(up.addr, cause)
+		if c.pollLateResponse(up) || c.awaitHealthyBroker(s) {
+			return c.relayLate(s)
+		}
+	} else if c.awaitSlowCluster(s) {
+		return c.relayLate(s)
+	}
+
+	c.proxy.suspect(up.addr, cause)
 	return c.retryElsewhere(s, up.address(), cause)
 }
 
@@ -132,10 +142,7 @@ func (c *conn) diagnoseRejection(up *upstreamConn, cause error, what string) err
 		return cause
 	}
 
-	ctx, cancel := dns.WithTimeout(c.proxy.ctx, dialTimeout)
-	defer cancel()
-
-	reached, err := c.proxy.connect(ctx, up.addr, sidecarLogsIn)
+	reached, err := c.proxy.connect(c.proxy.ctx, up.addr, sidecarLogsIn, dialTimeout)
 	if err != nil {
 		return cause
 	}
@@ -198,10 +205,10 @@ func (c *conn) retryElsewhere(s *slot, avoid string, cause error) error {
 		return err
 	}
 
-	frame, err := c.tryHealthyBrokers(s, avoid)
+	isSettled, err := c.tryHealthyBrokers(s, avoid)
 	switch {
-	case err == nil:
-		return c.deliver(s, frame)
+	case isSettled:
+		return err
 	case failedAfterSending(err) && !s.idempotent:
 		return err
 	case !errors.Is(err, errNoAddress):
@@ -212,76 +219,4 @@ func (c *conn) retryElsewhere(s *slot, avoid string, cause error) error {
 		return c.respondInOutage(s, cause)
 	}
 	return c.failAfterDelay(cause)
-}
-
-// tryHealthyBrokers sends the request to each broker that is not suspected in turn, on a new connection. It returns the
-// first response or the last error, which is errNoAddress if there was no broker to try.
-func (c *conn) tryHealthyBrokers(s *slot, avoid string) ([]byte, error) {
-	// Probes find out when a suspect has recovered, so no client needs to wait for one.
-	addrs := slices.DeleteFunc(c.fallbackAddrs(avoid), c.proxy.health.suspected)
-	for {
-		frame, tried, err := c.proxy.roundTrip(c.ctx, addrs, s)
-		if !failedAfterSending(err) {
-			// Either a broker has responded, or none could be dialed.
-			return frame, err
-		}
-
-		addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == tried })
-		if !s.idempotent || len(addrs) == 0 || c.ctx.Err() != nil {
-			return nil, err
-		}
-	}
-}
-
-// sentError is a failure after the request was sent.
-type sentError struct{ err error }
-
-func (e *sentError) Error() string { return e.err.Error() }
-func (e *sentError) Unwrap() error { return e.err }
-
-// failedAfterSending reports whether a broker may have executed the request that failed with err.
-func failedAfterSending(err error) bool {
-	var sent *sentError
-	return errors.As(err, &sent)
-}
-
-// roundTrip sends one request to the first of addrs that can be dialed, and returns the rewritten response without its
-// size prefix.
-func (p *Proxy) roundTrip(ctx context.Context, addrs []string, s *slot) (response []byte, addr string, err error) {
-	reached, err := p.dialFirst(ctx, addrs, sidecarLogsIn)
-	if err != nil {
-		return nil, reached.addr, err
-	}
-
-	conn := reached.conn
-	addr = reached.addr
-	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	defer stop()
-	defer func() { _ = conn.Close() }()
-
-	timeout := p.config.UpstreamTimeout
-	if s.idempotent {
-		timeout = min(timeout, dialTimeout)
-	}
-
-	_ = conn.SetDeadline(time.Now().Add(timeout))
-	frame, err := wire.RoundTripFrame(conn, s.request, int(p.config.MaxFrame))
-	var invalid *wire.InvalidFrameError
-	if errors.As(err, &invalid) {
-		err = fmt.Errorf("response is invalid or exceeds --max-frame (%d): %w", p.config.MaxFrame, err)
-	}
-	if err != nil {
-		if ctx.Err() == nil {
-			p.suspect(addr, err)
-		}
-
-		return nil, addr, &sentError{fmt.Errorf("request to %s: %w", addr, err)}
-	}
-	if got := int32(binary.BigEndian.Uint32(frame)); got != s.correlation {
-		return nil, addr, &sentError{errCorrelation}
-	}
-	if response, err = p.rewrite(s, frame); err != nil {
-		return nil, addr, &sentError{err}
-	}
-	return response, addr, nil
 }

@@ -3,6 +3,7 @@ package proxy
 import (
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -44,6 +45,7 @@ type slot struct {
 	exchange        *exchange     // set if the response is for the reader
 	upstream        *upstreamConn
 	noAckSentBefore uint32 // upstream.noAcks.sentCount when the request was sent
+	lostCopies      uint8  // copies of the request that other brokers have not responded to in time
 	retainedBytes   int    // memory retained until the response is written
 	request         []byte // the whole frame, if any broker can serve it or txn is set
 	span            *tracing.Span
@@ -56,6 +58,13 @@ func (s *slot) mayGoElsewhere() bool { return s.request != nil && !s.txn }
 
 // mayRepeatElsewhere reports whether another broker can serve the request even if the first has executed it.
 func (s *slot) mayRepeatElsewhere() bool { return s.mayGoElsewhere() && s.idempotent }
+
+// listsAllTopics reports whether the request, which must have been kept, is for the metadata of all topics.
+func (s *slot) listsAllTopics() bool {
+	_, req, _ := s.decodeRequest()
+	metadata, ok := req.(*kmsg.MetadataRequest)
+	return ok && topic.ListsAll(metadata)
+}
 
 // deadline returns when the slot will have waited for timeout.
 func (s *slot) deadline(timeout time.Duration) time.Time { return clockBase.Add(s.pushedAt + timeout) }

@@ -24,6 +24,8 @@ const (
 	minLogReadCharge    = maxRetainedBytes / 5 // minimum charge for a log read, so that few are decoded at a time
 	topicSendBuffer     = 64 << 10             // SO_SNDBUF; the default of up to 4 MiB counts as container memory
 	maxFetchPrefixBytes = 1 << 10              // upper bound on the bytes before the topics in a Fetch response
+
+	maxSplitConfigsBytes = 16 << 10 // of a DescribeConfigs request; about 400 topics
 )
 
 // splitRequest is a request divided between the local offsets topic and the upstream. upstream may be nil.
@@ -35,6 +37,10 @@ type splitRequest struct {
 // split dispatches a request in two parts if it involves the local offsets topic, and reports whether it did. Otherwise
 // the request stays in the buffer.
 func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
+	// The settings of thousands of topics are too many to decode, so that response has the upstream's for this one.
+	if kmsg.Key(h.APIKey) == kmsg.DescribeConfigs && total > maxSplitConfigsBytes {
+		return false, nil
+	}
 	if err := c.in.fill(total); err != nil {
 		return false, err
 	}
@@ -208,25 +214,24 @@ func (c *conn) beginFetch(s *slot, prefix []byte, size int) (replaced int, err e
 }
 
 // deliver relays a fully read upstream response, merged with the local part if the request was split.
-func (c *conn) deliver(s *slot, frame []byte) error {
+func (c *conn) deliver(s *slot, response rewrittenFrame) error {
 	if s.apiKey == keyMetadata && s.request != nil {
 		c.proxy.rememberTopics(s.request[4:])
 		defer c.proxy.closeCachedListClients()
 	}
 
+	frame := response.head
 	switch {
 	case s.split == nil:
-		c.bufferFrame(frame)
-		return nil
+		return c.writeFrame(response.head, response.rest)
 	case s.apiKey == keyMetadata:
-		return c.deliverMetadata(s, frame)
+		return c.deliverMetadata(s, response)
 	case s.apiKey == keyFetch:
 		replaced, err := c.beginFetch(s, frame, len(frame))
-		if err == nil {
-			c.out = append(c.out, frame[replaced:]...)
+		if err != nil {
+			return err
 		}
-
-		return err
+		return c.writeParts(frame[replaced:])
 	}
 	remote, err := wire.DecodeResponse(s.apiKey, s.version, frame)
 	if err != nil {
@@ -237,8 +242,8 @@ func (c *conn) deliver(s *slot, frame []byte) error {
 
 // deliverMetadata merges the local offsets topic into a Metadata response. Its leaders are chosen from the brokers in
 // that response, because the client knows no others.
-func (c *conn) deliverMetadata(s *slot, frame []byte) error {
-	brokers, err := wire.Endpoints(s.apiKey, s.version, frame)
+func (c *conn) deliverMetadata(s *slot, response rewrittenFrame) error {
+	brokers, err := wire.Endpoints(s.apiKey, s.version, response.head)
 	if err != nil {
 		return badResponseError(err)
 	}
@@ -252,7 +257,7 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 	defer done()
 
 	var listed []wire.ListedTopic
-	frame, err = wire.MergeMetadata(frame, localPart.(*kmsg.MetadataResponse), func(t wire.ListedTopic) bool {
+	rest, err := wire.MergeMetadata(response.rest, localPart.(*kmsg.MetadataResponse), func(t wire.ListedTopic) bool {
 		listed = append(listed, t)
 		return t.Name != topic.Name
 	})
@@ -265,8 +270,7 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 		c.proxy.table.rememberList(listed)
 		c.gotCachedList.Store(false)
 	}
-	c.bufferFrame(frame)
-	return nil
+	return c.writeFrame(slices.Insert(rest, 0, response.head)...)
 }
 
 // submit passes a request to the local coordinator, or to the offsets topic if it reads the log.

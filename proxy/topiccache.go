@@ -28,8 +28,9 @@ func (p *Proxy) rememberTopics(frame []byte) {
 		return
 	}
 
+	// A request for more topics than can be stored surveys the cluster. Following them all would cost as much again.
 	req, err := wire.DecodeRequest(h, frame)
-	if err != nil {
+	if err != nil || len(req.(*kmsg.MetadataRequest).Topics) > maxUsedTopics {
 		return
 	}
 

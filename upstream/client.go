@@ -31,7 +31,7 @@ const (
 	maxBackoff            = 5 * time.Second
 	dialTimeout           = 3 * time.Second
 	requestTimeout        = 5 * time.Second
-	hedgeDelay            = 200 * time.Millisecond // time without a response before another broker is tried too
+	minHedgeDelay         = 200 * time.Millisecond // time without a response before another broker is tried too
 	maxHedges             = 8
 	requestRetries        = 16              // per request; each retry goes to another broker
 	failureLogInterval    = 5 * time.Minute // between repeated log lines during an outage
@@ -96,6 +96,7 @@ type Client struct {
 	metadataVersion atomic.Int32 // version of the last Metadata response; -1 before the first
 	lastResponder   atomic.Int32 // kgo node id of the last broker to respond; noBroker after a failure
 	roundRobin      atomic.Uint32
+	pace            pace
 	refreshErr      atomic.Pointer[error]     // error of the last broker refresh; nil if it succeeded
 	diagnosis       atomic.Pointer[Diagnosis] // explains the current failure; may be nil
 	inOutage        atomic.Bool
@@ -220,9 +221,9 @@ func (c *Client) Run(ctx context.Context) {
 	defer cancel()
 	stop := context.AfterFunc(ctx, c.refreshQueue.close)
 	defer stop()
-	var topics sync.WaitGroup
-	topics.Go(func() { c.refreshTopicsLoop(ctx) })
-	defer topics.Wait()
+	var background sync.WaitGroup
+	background.Go(func() { c.refreshTopicsLoop(ctx) })
+	defer background.Wait()
 	defer cancel()
 
 	backoff := initialBackoff
@@ -234,6 +235,9 @@ func (c *Client) Run(ctx context.Context) {
 			return
 		case err != nil:
 			c.recordFailure(ctx, err)
+			if causeOf(err) == causeTimeout {
+				background.Go(func() { c.checkIfSlow(ctx) })
+			}
 			next, backoff = backoff, min(2*backoff, maxBackoff)
 		default:
 			c.recordSuccess()
@@ -271,46 +275,65 @@ func (c *Client) waitForRefresh(ctx context.Context, wait time.Duration) bool {
 	return true
 }
 
-// fetchBrokers requests the broker list without any topics. An empty topic list means "none" from Metadata v1 on. In v0
-// it means "all", but every broker since 0.10 supports v1.
 func (c *Client) fetchBrokers(ctx context.Context) error {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{}
-	_, err := c.metadata(ctx, req)
+	_, err := c.metadata(ctx, brokersRequest())
 	return err
 }
 
-// metadata sends req to any broker and updates the broker list from the response.
+// brokersRequest returns a request for the broker list without any topics. An empty topic list means "none" from Metadata
+// v1 on. In v0 it means "all", but every broker since 0.10 supports v1.
+func brokersRequest() *kmsg.MetadataRequest {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{}
+	return req
+}
+
+// metadata sends req, which must name its topics, to any broker and updates the broker list from the response.
 func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
-	ctx, cancel := dns.WithTimeout(ctx, requestTimeout)
+	ask := c.hedgedMetadata
+	if c.pace.isSlow() {
+		ask = c.patientMetadata
+	}
+
+	ctx, cancel := dns.WithTimeout(ctx, c.pace.timeout(requestTimeout))
 	defer cancel()
 	req.AllowAutoTopicCreation = false
 	requested := time.Now()
-	resp, err := c.hedgedMetadata(ctx, req)
+	resp, err := ask(ctx, req)
 	if errors.Is(err, context.DeadlineExceeded) && c.security.ThrottledSince(requested) {
 		return nil, auth.ErrThrottled // backing off has used up the time
 	}
 	if err != nil {
 		return nil, c.classifyError(ctx, req, err)
 	}
-	if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
+	if err := checkMetadata(resp); err != nil {
 		return nil, err
-	}
-	if len(resp.Brokers) == 0 {
-		return nil, errors.New("the Metadata response lists no brokers")
 	}
 	c.metadataVersion.Store(int32(resp.Version))
 	c.updateBrokers(resp, requested)
 	return resp, nil
 }
 
-// hedgedMetadata sends req to the broker that responded last, and to one more broker after each failure or hedgeDelay.
-// Hedging is needed because a broker whose host is gone, or whose packets are dropped, does not refuse connections as a
-// dead process does. Abandoned requests end when their dial or read times out in kgo, or when the client is closed.
+// checkMetadata returns why a response cannot be used, or nil.
+func checkMetadata(resp *kmsg.MetadataResponse) error {
+	if resp.ErrorCode == 0 && len(resp.Brokers) == 0 {
+		return errors.New("the Metadata response lists no brokers")
+	}
+	return kerr.ErrorForCode(resp.ErrorCode)
+}
+
+// hedgedMetadata sends req to the broker that responded last, and to one more broker after each failure, or after a delay
+// that doubles. Hedging is needed because a broker whose host is gone, or whose packets are dropped, does not refuse
+// connections as a dead process does. Abandoned requests end when their dial or read times out in kgo, or when the client
+// is closed.
 func (c *Client) hedgedMetadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	responses := make(chan kgo.ResponseShard, maxHedges)
+	type timedResponse struct {
+		kgo.ResponseShard
+		latency time.Duration
+	}
+	responses := make(chan timedResponse, maxHedges)
 	waiting, targets := 0, c.hedgeTargets(len(req.Topics) == 0)
 	sendNext := func() {
 		if len(targets) == 0 || ctx.Err() != nil {
@@ -319,16 +342,22 @@ func (c *Client) hedgedMetadata(ctx context.Context, req *kmsg.MetadataRequest) 
 		clone, broker := *req, targets[0] // copy, because kgo sets the request's version
 		targets = targets[1:]
 		waiting++
-		go func() { responses <- c.metadataFrom(ctx, broker, &clone) }()
+		go func() {
+			sentAt := time.Now()
+			shard := c.metadataFrom(ctx, broker, &clone)
+			responses <- timedResponse{shard, time.Since(sentAt)}
+		}()
 	}
 	sendNext()
-	hedgeTicker := time.NewTicker(hedgeDelay)
-	defer hedgeTicker.Stop()
+	delay := c.pace.hedgeDelay()
+	hedgeTimer := time.NewTimer(delay)
+	defer hedgeTimer.Stop()
 	for {
 		select {
 		case r := <-responses:
 			if r.Err == nil {
 				c.lastResponder.Store(r.Meta.NodeID)
+				c.noteLatency(r.latency)
 				return r.Resp.(*kmsg.MetadataResponse), nil
 			}
 			c.lastResponder.CompareAndSwap(r.Meta.NodeID, noBroker)
@@ -336,8 +365,10 @@ func (c *Client) hedgedMetadata(ctx context.Context, req *kmsg.MetadataRequest) 
 			if sendNext(); waiting == 0 {
 				return nil, r.Err
 			}
-		case <-hedgeTicker.C:
+		case <-hedgeTimer.C:
 			sendNext()
+			delay *= 2
+			hedgeTimer.Reset(delay)
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return nil, fmt.Errorf("timed out waiting for a Metadata response: %w", ctx.Err())

@@ -15,7 +15,10 @@
 // outage and retries with backoff.
 //
 // Looking up a topic never creates it. Topics are requested only when needed. All topics are listed only while a group
-// subscribes to a pattern, or as a fallback for brokers that cannot handle a narrower request.
+// subscribes to a pattern, or as a fallback for brokers that cannot handle a narrower request. The list is read as it
+// arrives, without its partitions.
+//
+// Requests have short timeouts, and Metadata requests are hedged, unless the whole cluster has proved slow (slow.go).
 //
 // [Client.Decide] holds an election in an upstream topic, and is the only function that creates one.
 //

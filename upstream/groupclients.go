@@ -33,6 +33,7 @@ type groupClients struct {
 	departed  map[string]time.Time // when each address was removed from the broker list
 	retired   []*kgo.Client
 	renewedAt time.Time
+	patient   bool // new clients wait for patientTimeout (slow.go)
 	closed    bool
 }
 
@@ -61,7 +62,11 @@ func (g *groupClients) rotate() error {
 		return nil
 	}
 
-	client, err := kgo.NewClient(g.opts...)
+	opts := g.opts
+	if g.patient {
+		opts = append(slices.Clone(opts), kgo.RequestTimeoutOverhead(patientTimeout), kgo.RetryTimeout(patientTimeout))
+	}
+	client, err := kgo.NewClient(opts...)
 	if err != nil {
 		return err
 	}
@@ -86,6 +91,16 @@ func (g *groupClients) renew() bool {
 	g.renewedAt = time.Now()
 	g.coordinatorLookups.Store(maxCoordinatorLookups) // get rotates it
 	return true
+}
+
+// setPatient replaces the client if it has the wrong timeouts, which kgo cannot change.
+func (g *groupClients) setPatient(patient bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.patient != patient {
+		g.patient = patient
+		g.coordinatorLookups.Store(maxCoordinatorLookups) // get rotates it
+	}
 }
 
 // setSeeds replaces the seeds of the current client and of later ones. A client learns of the brokers only at its first

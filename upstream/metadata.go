@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -285,8 +286,8 @@ type refreshQueue struct {
 }
 
 // Refresh fetches metadata for the given topics and calls done exactly once, from another goroutine: with nil when the
-// cache is updated, or with an error if that fails or takes more than 2 s. Refresh never blocks and never calls done
-// synchronously.
+// cache is updated, or with an error if that fails or takes more than 2 s, or 20 s if the cluster is slow. Refresh never
+// blocks and never calls done synchronously.
 func (c *Client) Refresh(names []string, ids [][16]byte, done func(error)) {
 	c.refreshQueue.mu.Lock()
 	defer c.refreshQueue.mu.Unlock()
@@ -299,7 +300,7 @@ func (c *Client) Refresh(names []string, ids [][16]byte, done func(error)) {
 		return
 	}
 	w := &refreshWaiter{done: done}
-	w.deadline = time.AfterFunc(refreshTimeout, func() { w.finish(errRefreshTimeout) })
+	w.deadline = time.AfterFunc(c.pace.timeout(refreshTimeout), func() { w.finish(errRefreshTimeout) })
 	c.refreshQueue.add(names, ids)
 	c.refreshQueue.waiters = append(c.refreshQueue.waiters, w)
 }
@@ -388,9 +389,9 @@ func (c *Client) refreshTopicsLoop(ctx context.Context) {
 
 // fetchTopics fetches topics by name and by id, in as many requests as needed.
 func (c *Client) fetchTopics(ctx context.Context, names []string, ids [][16]byte) error {
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
-	defer cancel()
 	if c.metadataVersion.Load() < 0 {
+		ctx, cancel := context.WithTimeout(ctx, c.pace.timeout(refreshTimeout))
+		defer cancel()
 		if err := c.fetchBrokers(ctx); err != nil {
 			return err
 		}
@@ -419,6 +420,9 @@ func (c *Client) fetchTopics(ctx context.Context, names []string, ids [][16]byte
 }
 
 func (c *Client) fetchTopicBatch(ctx context.Context, names []string, ids [][16]byte) error {
+	ctx, cancel := context.WithTimeout(ctx, c.pace.timeout(refreshTimeout))
+	defer cancel()
+
 	req := kmsg.NewPtrMetadataRequest()
 	for _, name := range names {
 		t := kmsg.NewMetadataRequestTopic()
@@ -449,13 +453,6 @@ func (c *Client) fetchTopicBatch(ctx context.Context, names []string, ids [][16]
 // fetchAllTopics lists all topics and stores the requested ones. It is the fallback for brokers before 0.11, which
 // would create a topic requested by name, and brokers before 3.1, which cannot look up a topic by id.
 func (c *Client) fetchAllTopics(ctx context.Context, names []string, ids [][16]byte) error {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = nil
-	requested := time.Now()
-	resp, err := c.metadata(ctx, req)
-	if err != nil {
-		return err
-	}
 	byName, byID := make(map[string]bool, len(names)), make(map[[16]byte]bool, len(ids))
 	for _, name := range names {
 		byName[name] = true
@@ -463,6 +460,12 @@ func (c *Client) fetchAllTopics(ctx context.Context, names []string, ids [][16]b
 	for _, id := range ids {
 		byID[id] = true
 	}
+	requested := time.Now()
+	resp, err := c.listAllTopics(ctx, func(t wire.ListedTopic) bool { return byName[t.Name] || byID[t.ID] })
+	if err != nil {
+		return err
+	}
+
 	c.storeTopics(ctx, resp, requested, func(t *kmsg.MetadataResponseTopic) bool {
 		wanted := t.Topic != nil && (byName[*t.Topic] || byID[t.TopicID])
 		if wanted {

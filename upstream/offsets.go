@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -11,7 +12,7 @@ import (
 // fetchByName emulates an OffsetFetch for all topics by naming every partition in the cluster. It is the fallback for
 // an upstream whose response to a null topic list cannot be decoded (Tansu 0.6.0).
 func (c *Client) fetchByName(ctx context.Context, all *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
-	cluster, err := c.metadata(ctx, kmsg.NewPtrMetadataRequest())
+	cluster, err := c.listAllTopics(ctx, func(wire.ListedTopic) bool { return true })
 	if err != nil {
 		return nil, err
 	}

@@ -20,6 +20,10 @@ const (
 	maxTrustedMetadataAge = 20 * time.Second // older metadata may predate what another sidecar has seen
 	watchTTL              = time.Minute      // since the last call of Watch or Matching
 
+	// A long list of topics is repeated less often, but before it is too old to be trusted.
+	listIntervalPerTopic  = time.Millisecond
+	maxListTopicsInterval = 15 * time.Second
+
 	maxPatterns = 4096
 )
 
@@ -34,10 +38,10 @@ type watches struct {
 	patterns map[string]*patternWatch
 	sweptAt  time.Time
 
-	listing    bool // a listing of all topics is in flight
-	nextListAt time.Time
-	listedAt   time.Time
-	allTopics  []string // sorted
+	listing    bool      // a listing of all topics is in flight
+	lastListAt time.Time // when the last one started
+	listedAt   time.Time // when the last successful one started
+	allTopics  []string  // sorted
 }
 
 type topicWatch struct {
@@ -165,23 +169,26 @@ func (c *Client) Matching(text string) (names []string, certain bool) {
 		}
 		p = new(patternWatch)
 		w.patterns[text] = p
-		w.nextListAt = time.Time{} // list now: matching topics may just have been created
+		w.lastListAt = time.Time{} // list now: matching topics may just have been created
 	}
 	p.lastUsed = now
-	if !w.listing && !now.Before(w.nextListAt) {
-		w.listing, w.nextListAt = true, now.Add(listTopicsInterval)
+	if !w.listing && now.Sub(w.lastListAt) >= w.listInterval() {
+		w.listing = true
+		w.lastListAt = now
 		go c.listTopics()
 	}
 	return p.matches, now.Sub(p.listedAt) < maxTrustedMetadataAge
 }
 
+func (w *watches) listInterval() time.Duration {
+	return min(max(listTopicsInterval, time.Duration(len(w.allTopics))*listIntervalPerTopic), maxListTopicsInterval)
+}
+
 // listTopics lists all topics and matches each pattern in its own goroutine, so that a slow pattern does not delay
 // others.
 func (c *Client) listTopics() {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = nil
 	requested := time.Now()
-	resp, err := c.metadata(context.Background(), req) // has its own timeout, and fails when the client is closed
+	resp, err := c.listAllTopics(context.Background(), nil) // has its own timeout, and fails when the client is closed
 
 	w := &c.watches
 	names := []string{offsetsTopic}
@@ -207,15 +214,13 @@ func (c *Client) listTopics() {
 	for text, p := range w.patterns {
 		if !p.matching {
 			p.matching = true
-			go c.matchPattern(text, p, w.allTopics, w.listedAt, resp)
+			go c.matchPattern(text, p, w.allTopics, w.listedAt)
 		}
 	}
 }
 
 // matchPattern updates p from a topic listing and caches the metadata of the matching topics.
-func (c *Client) matchPattern(
-	text string, p *patternWatch, listed []string, at time.Time, resp *kmsg.MetadataResponse,
-) {
+func (c *Client) matchPattern(text string, p *patternWatch, listed []string, at time.Time) {
 	if p.re == nil {
 		p.re, _ = regexp.Compile(text) // the coordinator has validated it
 		if p.re != nil {
@@ -236,12 +241,11 @@ func (c *Client) matchPattern(
 		}
 	}
 
-	c.storeTopics(context.Background(), resp, at, func(t *kmsg.MetadataResponseTopic) (matches bool) {
-		if t.Topic != nil {
-			_, matches = slices.BinarySearch(names, *t.Topic)
-		}
-		return matches
-	})
+	// Watch keeps the others fresh, and asks again for these after a failure.
+	isCached := func(name string) bool { return name == offsetsTopic || c.topics.snapshot(name) != nil }
+	if uncached := slices.DeleteFunc(slices.Clone(names), isCached); len(uncached) > 0 {
+		_ = c.fetchTopics(context.Background(), uncached, nil)
+	}
 
 	c.watches.mu.Lock()
 	defer c.watches.mu.Unlock()

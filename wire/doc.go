@@ -2,7 +2,7 @@
 // also defines the messages with which sidecars forward requests to each other ([PeerMessage]).
 //
 // A frame excludes its four-byte size prefix unless a function says otherwise. The package opens no connections and
-// retains no frames. Only [HideLeaders] modifies its input, and only [RoundTrip], [RoundTripFrame] and [ReadBytes] do
+// retains no frames. Only [HideLeaders] modifies its input, and only the round trips, [SendFrame] and [ReadBytes] do
 // I/O, on a stream that the caller provides.
 //
 // # Guarantees

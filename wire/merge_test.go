@@ -50,10 +50,20 @@ func TestMergedFetchEqualsOneWithAllTopics(t *testing.T) {
 	}
 }
 
+// mergeMetadata is MergeMetadata for whole frames.
+func mergeMetadata(frame []byte, ours *kmsg.MetadataResponse, keep func(ListedTopic) bool) ([]byte, error) {
+	head, rest, err := CutMetadata(frame, ours.Version)
+	if err != nil {
+		return nil, err
+	}
+	parts, err := MergeMetadata(rest, ours, keep)
+	return slices.Concat(head, bytes.Join(parts, nil)), err
+}
+
 func TestMergedMetadataEqualsOneWithAllTopics(t *testing.T) {
 	for version := range int16(14) {
 		upstreamTopics := AppendResponseFrame(nil, 7, listedTopics(version, "a", "hidden", "b"))
-		got, err := MergeMetadata(
+		got, err := mergeMetadata(
 			upstreamTopics,
 			listedTopics(version, "ours"),
 			func(t ListedTopic) bool { return t.Name != "hidden" && t.Partitions == 2 },
@@ -84,11 +94,12 @@ func FuzzJoin(f *testing.F) {
 		if _, replaced, _ := MergeFetch(nil, frame, fetchedTopics(version, "ours")); replaced > len(frame) {
 			t.Errorf("%d of %d bytes are replaced", replaced, len(frame))
 		}
-		joined, err := MergeMetadata(frame, listedTopics(version, "ours"), func(ListedTopic) bool { before++; return true })
+		joined, err := mergeMetadata(frame, listedTopics(version, "ours"), func(ListedTopic) bool { before++; return true })
 		if err != nil {
 			return
 		}
-		if _, _, err := forEachTopic(joined, version, func(ListedTopic, []byte) { after++ }); err != nil || after != before+1 {
+		_, err = mergeMetadata(joined, listedTopics(version), func(ListedTopic) bool { after++; return true })
+		if err != nil || after != before+1 {
 			t.Errorf("merging into %d topics returned %d: %v", before, after, err)
 		}
 	})

@@ -25,21 +25,24 @@ func (e *InvalidFrameError) Error() string {
 
 var errCorrelationMismatch = errors.New("response has the wrong correlation id")
 
-// RoundTripFrame writes a size-prefixed request frame and returns the response frame without its size prefix. The
-// response may be up to limit bytes long. No other request may be in flight on conn.
-func RoundTripFrame(conn io.ReadWriter, request []byte, limit int) ([]byte, error) {
+// roundTripCorrelation is the correlation id of the requests that this package encodes.
+const roundTripCorrelation = 1
+
+// SendFrame writes a size-prefixed request frame, and reads only the size of the response, which may be up to limit. No
+// other request may be in flight on conn.
+func SendFrame(conn io.ReadWriter, request []byte, limit int) (size int, err error) {
 	if _, err := conn.Write(request); err != nil {
-		return nil, err
+		return 0, err
 	}
 	var head [4]byte
 	if _, err := io.ReadFull(conn, head[:]); err != nil {
-		return nil, err
+		return 0, err
 	}
-	size := int64(int32(binary.BigEndian.Uint32(head[:])))
-	if size < 4 || size > int64(limit) {
-		return nil, &InvalidFrameError{head}
+	size = int(int32(binary.BigEndian.Uint32(head[:])))
+	if size < 4 || size > limit {
+		return 0, &InvalidFrameError{head}
 	}
-	return ReadBytes(conn, size)
+	return size, nil
 }
 
 // ReadBytes reads exactly size bytes. The buffer grows as data arrives, so a bogus size cannot cause a large
@@ -56,16 +59,15 @@ func ReadBytes(from io.Reader, size int64) ([]byte, error) {
 // RoundTrip sends req on conn and returns the decoded response. An empty clientID is sent as null. A broker that does
 // not support the version of an ApiVersions request responds in version 0 (KIP-511), which is handled here.
 func RoundTrip(conn io.ReadWriter, clientID string, req kmsg.Request, limit int) (kmsg.Response, error) {
-	const correlation = 1
-	var opts []kmsg.RequestFormatterOpt
-	if clientID != "" {
-		opts = append(opts, kmsg.FormatterClientID(clientID))
-	}
-	frame, err := RoundTripFrame(conn, kmsg.NewRequestFormatter(opts...).AppendRequest(nil, req, correlation), limit)
+	size, err := SendFrame(conn, formatRequest(clientID, req), limit)
 	if err != nil {
 		return nil, err
 	}
-	if binary.BigEndian.Uint32(frame) != correlation {
+	frame, err := ReadBytes(conn, int64(size))
+	if err != nil {
+		return nil, err
+	}
+	if binary.BigEndian.Uint32(frame) != roundTripCorrelation {
 		return nil, errCorrelationMismatch
 	}
 	version := req.GetVersion()
@@ -74,4 +76,12 @@ func RoundTrip(conn io.ReadWriter, clientID string, req kmsg.Request, limit int)
 		version = 0
 	}
 	return DecodeResponse(req.Key(), version, frame)
+}
+
+func formatRequest(clientID string, req kmsg.Request) []byte {
+	var opts []kmsg.RequestFormatterOpt
+	if clientID != "" {
+		opts = append(opts, kmsg.FormatterClientID(clientID))
+	}
+	return kmsg.NewRequestFormatter(opts...).AppendRequest(nil, req, roundTripCorrelation)
 }

@@ -35,7 +35,7 @@ import (
 
 func main() {
 	subcommand.SetLocalZone(os.LookupEnv)
-	memory := daemon.ApplyMemoryLimit(os.LookupEnv)
+	memory := limitMemory(os.Args[1:])
 	signals := make(chan os.Signal, 2)
 	l := &launcher{daemon.Process{Signals: signals, Exit: os.Exit, MemoryLimit: memory}}
 	p := subcommand.Program{
@@ -50,6 +50,19 @@ func main() {
 		Notify:      func() { signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT) },
 	}
 	os.Exit(p.Run(os.Args))
+}
+
+// limitMemory sets Go's memory limit, and returns that of a sidecar. Subcommands that run sidecars have their container
+// to themselves. The others may be guests in a sidecar's.
+func limitMemory(args []string) int64 {
+	if len(args) > 0 && slices.Contains([]string{"run", "dev", "backfill", "worker"}, args[0]) {
+		return daemon.ApplyMemoryLimit(os.LookupEnv)
+	}
+	daemon.ShareMemory(os.LookupEnv, func(err error) {
+		fmt.Fprintln(os.Stderr, "offset-sidecar:", err)
+		os.Exit(exit.Failed)
+	})
+	return 0
 }
 
 // commands returns all subcommands, in the order of the help.

@@ -165,10 +165,15 @@ func (g *MemoryLimit) Confine(s *Sidecar) {
 		if adjust != nil {
 			adjust(cmd)
 		}
-		script := `echo $$ >"$0" && exec "$@"`
-		cmd.Args = slices.Concat([]string{"sh", "-c", script, filepath.Join(g.dir, "cgroup.procs"), cmd.Path}, cmd.Args[1:])
-		cmd.Path = "/bin/sh"
+		g.Enter(cmd)
 	}
+}
+
+// Enter makes cmd start inside the group, as 'kubectl exec' does.
+func (g *MemoryLimit) Enter(cmd *exec.Cmd) {
+	script := `echo $$ >"$0" && exec "$@"`
+	cmd.Args = slices.Concat([]string{"sh", "-c", script, filepath.Join(g.dir, "cgroup.procs"), cmd.Path}, cmd.Args[1:])
+	cmd.Path = "/bin/sh"
 }
 
 // Peak returns the group's peak memory usage in bytes, including the page cache.

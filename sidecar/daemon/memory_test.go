@@ -1,9 +1,50 @@
 package daemon
 
 import (
+	"fmt"
 	"io/fs"
 	"testing"
 )
+
+// reading returns a replacement for os.ReadFile that has these files.
+func reading(files map[string]string) func(string) ([]byte, error) {
+	return func(path string) ([]byte, error) {
+		if text, ok := files[path]; ok {
+			return []byte(text), nil
+		}
+		return nil, fs.ErrNotExist
+	}
+}
+
+func TestLargeCommandStopsBeforeItsContainerIsFull(t *testing.T) {
+	versions := map[string]func(pinned int) map[string]string{
+		"version 1": func(pinned int) map[string]string {
+			return map[string]string{
+				"/proc/self/cgroup":                           "4:memory:/docker/1\n",
+				"/sys/fs/cgroup/memory/memory.limit_in_bytes": "268435456\n",
+				"/sys/fs/cgroup/memory/memory.stat":           fmt.Sprintf("cache 268435456\nrss %d\ntotal_rss %[1]d\n", pinned),
+			}
+		},
+		"version 2": func(pinned int) map[string]string {
+			return map[string]string{
+				"/proc/self/cgroup":          "0::/\n",
+				"/sys/fs/cgroup/memory.max":  "268435456\n",
+				"/sys/fs/cgroup/memory.stat": fmt.Sprintf("anon %d\nfile 268435456\nsock %[1]d\n", pinned/2),
+			}
+		},
+	}
+	for version, files := range versions {
+		for _, c := range []struct {
+			container, command int // MiB
+			stops              bool
+		}{{220, 170, false}, {230, 170, true}, {250, 20, false}} {
+			err := checkCommandMemory(findMemoryCgroup(reading(files(c.container<<20))), int64(c.command<<20))
+			if (err != nil) != c.stops {
+				t.Errorf("%s: %+v: got %v", version, c, err)
+			}
+		}
+	}
+}
 
 func TestLowestCgroupLimitApplies(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -34,12 +75,7 @@ func TestLowestCgroupLimitApplies(t *testing.T) {
 			"/sys/fs/cgroup/memory/memory.limit_in_bytes": "9223372036854771712\n",
 		}, 0},
 	} {
-		got := cgroupMemoryLimit(func(path string) ([]byte, error) {
-			if text, ok := c.files[path]; ok {
-				return []byte(text), nil
-			}
-			return nil, fs.ErrNotExist
-		})
+		got := findMemoryCgroup(reading(c.files)).limit
 		if got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}

@@ -223,6 +223,7 @@ func (s *Sidecar) openProxy() error {
 		MaxGroupFrame:    maxGroupFrame,
 		MaxDecoded:       s.config.Memory / decodeMemoryDivisor,
 		SocketMemory:     s.config.Memory / socketMemoryDivisor,
+		ResponseMemory:   responseMemory(s.config.Memory),
 		MaxInflight:      c.MaxInflight,
 		MaxConnections:   s.maxConnections(),
 		UpstreamTimeout:  c.UpstreamTimeout,

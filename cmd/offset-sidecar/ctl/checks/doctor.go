@@ -313,14 +313,14 @@ func (d *doctor) checkBrokers(ctx context.Context) {
 
 // checkTopics looks for topics that lack a Read ACL.
 func (d *doctor) checkTopics(ctx context.Context) {
-	meta, err := d.kafka.Metadata(kadm.WithAuthorizedOps(ctx))
+	topics, err := d.kafka.AllTopics(ctx)
 	if err != nil {
-		d.fail("topics", "", "%v", d.kafka.WrapErr("listing topics", err))
+		d.fail("topics", "", "%v", err)
 		return
 	}
-	d.checkTopicIDs(meta.Topics)
-	meta.Topics.FilterInternal()
-	seen, denied := len(meta.Topics), unreadableTopics(meta.Topics)
+	d.checkTopicIDs(topics)
+	topics.FilterInternal()
+	seen, denied := len(topics), unreadableTopics(topics)
 	switch {
 	case seen == 0:
 		d.warn("topics", "if topics exist, grant Describe on them; an unauthenticated client is User:ANONYMOUS",

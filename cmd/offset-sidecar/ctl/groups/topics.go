@@ -70,7 +70,8 @@ func notFoundError(ctx context.Context, k *remote.Kafka, topic string, partition
 
 // suggestTopic returns a "did you mean" hint for a mistyped topic, or "" if no name is similar.
 func suggestTopic(ctx context.Context, k *remote.Kafka, typed string) string {
-	topics, _ := k.ListTopics(ctx)
+	topics, _ := k.AllTopics(ctx)
+	topics.FilterInternal()
 	return phrase.DidYouMean(typed, topics.Names())
 }
 

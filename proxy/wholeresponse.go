@@ -1,0 +1,257 @@
+package proxy
+
+import (
+	"encoding/binary"
+	"errors"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A response that the proxy changes or reads must be in memory as a whole, and a list of all topics can have many
+// megabytes. So large ones share a limit (Config.ResponseMemory). Each has its share from before it is read until the
+// client has it, and is not copied meanwhile. The others wait at their brokers.
+
+// stuckClientTimeout is how long a client may take to read the next bulkBuffer bytes of a large response, while others
+// wait for that memory.
+const stuckClientTimeout = 5 * time.Second
+
+// needsWholeResponse reports whether the proxy changes or reads the slot's response, and so cannot stream it.
+func needsWholeResponse(s *slot) bool {
+	changesIt := s.rewrite || s.split != nil
+	readsIt := s.apiKey == keyAddOffsetsToTxn || isLogin(s.apiKey)
+	return changesIt || readsIt
+}
+
+// memoryFor returns what a response of this size takes in memory. Those that deliver decodes take more.
+func (s *slot) memoryFor(size int) int {
+	if s.split != nil && s.apiKey != keyMetadata && s.apiKey != keyFetch {
+		return splitMemoryFactor * size
+	}
+	return size
+}
+
+// awaitMemory waits until a response may take n bytes. The caller calls freeMemory once it has been written.
+func (c *conn) awaitMemory(n int) error {
+	if n <= largeBuffer {
+		return nil
+	}
+	if err := c.flush(); err != nil {
+		return err
+	}
+
+	waiter := c.proxy.responses.acquire(int64(n))
+	if waiter == nil {
+		return nil
+	}
+	select {
+	case <-waiter.admitted:
+		return nil
+	case <-c.ctx.Done():
+		if !c.proxy.responses.cancel(waiter) {
+			c.freeMemory(n)
+		}
+		return net.ErrClosed
+	}
+}
+
+// takeFreeMemory is like awaitMemory, but reports false instead of waiting.
+func (c *conn) takeFreeMemory(n int) bool {
+	if n <= largeBuffer {
+		return true
+	}
+	waiter := c.proxy.responses.acquire(int64(n))
+	return waiter == nil || !c.proxy.responses.cancel(waiter)
+}
+
+func (c *conn) freeMemory(n int) {
+	if n > largeBuffer {
+		c.proxy.responses.free(int64(n))
+	}
+}
+
+// relayWhole buffers a whole response, rewrites its broker addresses and relays it.
+func (c *conn) relayWhole(s *slot, total int) error {
+	if total-4 > int(c.proxy.config.MaxFrame) {
+		return protocolErrorf(tracing.ProtocolErrorUpstream,
+			"upstream %s response of %d bytes exceeds --max-frame (%d)",
+			kmsg.NameForKey(s.apiKey), total-4, c.proxy.config.MaxFrame)
+	}
+	if err := c.awaitMemory(s.memoryFor(total)); err != nil {
+		return err
+	}
+	return c.relayFromMemory(s, total)
+}
+
+// relayFromMemory is relayWhole once the response has its memory, which it frees.
+func (c *conn) relayFromMemory(s *slot, total int) error {
+	up := s.upstream
+	var readErr error
+	err := func() error {
+		defer c.freeMemory(s.memoryFor(total))
+		var frame []byte
+		if frame, readErr = c.readWholeResponse(up, total); readErr != nil {
+			return nil
+		}
+		return c.relayFrame(s, frame[4:])
+	}()
+
+	switch {
+	case readErr != nil:
+		up.markBroken()
+		return c.handleNoResponse(s, readErr)
+	case !errors.Is(err, errNoBrokers):
+		return err
+	case s.request == nil:
+		// A client with its own login cannot use another broker.
+		return c.failAfterDelay(err)
+	}
+	return c.retryElsewhere(s, up.addr, err)
+}
+
+// relayFrame relays a response that has been read. If it returns errNoBrokers, it has written nothing.
+func (c *conn) relayFrame(s *slot, frame []byte) error {
+	c.proxy.metrics.Add(tracing.CopiedBytes, int64(4+len(frame)))
+	switch {
+	case isLogin(s.apiKey):
+		return c.relayLogin(s, frame)
+	case c.proxy.wantsRecords(s):
+		c.proxy.learnRecords(s, frame)
+	case s.apiKey == keyAddOffsetsToTxn:
+		c.observeAddOffsets(s, frame)
+	}
+
+	response, err := c.proxy.rewrite(s, frame)
+	switch {
+	case errors.Is(err, errNoBrokers):
+		return err
+	case err != nil:
+		return badResponseError(err)
+	}
+	return c.deliver(s, response)
+}
+
+// readWholeResponse consumes a response and returns its frame, which is valid until the next read from up.
+func (c *conn) readWholeResponse(up *upstreamConn, total int) ([]byte, error) {
+	up.setReadTimeout(c.proxy.config.UpstreamTimeout)
+	if total > largeBuffer {
+		return up.in.readInto(make([]byte, 0, total), total)
+	}
+
+	if err := c.fillResponse(up, total, c.proxy.config.UpstreamTimeout); err != nil {
+		return nil, err
+	}
+	frame := up.in.buffered()[:total]
+	up.in.take(total)
+	return frame, nil
+}
+
+// rewrittenFrame is a response frame with the proxy's addresses, in two parts.
+type rewrittenFrame struct {
+	head []byte // all of it, except for Metadata
+	rest []byte // what follows the brokers in Metadata
+}
+
+// rewrite replaces the broker addresses in a response with listener addresses, opening listeners for new brokers first.
+func (p *Proxy) rewrite(s *slot, frame []byte) (rewrittenFrame, error) {
+	switch {
+	case !s.rewrite:
+		return rewrittenFrame{head: frame}, nil
+	case s.apiKey == keyMetadata:
+		return p.rewriteMetadata(s, frame)
+	}
+
+	// Other responses rarely name a new broker, so they are searched for one only if the rewrite fails.
+	head, err := wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
+	if errors.Is(err, wire.ErrUnknownNode) {
+		endpoints, endpointsErr := wire.Endpoints(s.apiKey, s.version, frame)
+		if endpointsErr != nil {
+			return rewrittenFrame{}, err
+		}
+
+		p.table.learnBrokers(endpoints, someBrokers)
+		head, err = wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
+	}
+	return rewrittenFrame{head: head}, err
+}
+
+func (p *Proxy) rewriteMetadata(s *slot, frame []byte) (rewrittenFrame, error) {
+	head, rest, err := wire.CutMetadata(frame, s.version)
+	if err != nil {
+		return rewrittenFrame{}, err
+	}
+	endpoints, err := wire.Endpoints(s.apiKey, s.version, head)
+	if err != nil {
+		return rewrittenFrame{}, err
+	}
+	if len(endpoints) == 0 {
+		// librdkafka never recovers from such a response (librdkafka#5301).
+		return rewrittenFrame{}, errNoBrokers
+	}
+
+	p.table.learnBrokers(endpoints, allBrokers)
+	head, err = wire.RewriteResponse(s.apiKey, s.version, head, p.table.advertise)
+	return rewrittenFrame{head, rest}, err
+}
+
+// writeFrame writes a response frame that is in parts, and gives it a size prefix.
+func (c *conn) writeFrame(parts ...[]byte) error {
+	size := 0
+	for _, part := range parts {
+		size += len(part)
+	}
+	c.out = binary.BigEndian.AppendUint32(c.out, uint32(size))
+	return c.writeParts(parts...)
+}
+
+// writeParts adds small parts to the write buffer, and writes large ones at once. It disconnects a client that has
+// stopped reading if others wait for the memory.
+func (c *conn) writeParts(parts ...[]byte) error {
+	for _, part := range parts {
+		if len(part) <= largeBuffer {
+			c.out = append(c.out, part...)
+			continue
+		}
+		if err := c.writeLarge(part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *conn) writeLarge(part []byte) error {
+	progress := make(chan struct{}, 1)
+	defer close(progress)
+	go c.closeIfStuck(progress)
+
+	if err := c.flush(); err != nil {
+		return err
+	}
+	c.in.socket.growSend(min(len(part), bulkBuffer))
+	for chunk := range slices.Chunk(part, bulkBuffer) {
+		if _, err := c.client.Write(chunk); err != nil {
+			return err
+		}
+		progress <- struct{}{}
+	}
+	return nil
+}
+
+// closeIfStuck runs until progress is closed. A write deadline would not do, because TLS cannot continue after one.
+func (c *conn) closeIfStuck(progress <-chan struct{}) {
+	for isWriting := true; isWriting; {
+		select {
+		case _, isWriting = <-progress:
+		case <-time.After(stuckClientTimeout):
+			if c.proxy.responses.hasWaiters() {
+				c.proxy.warnings.Warn("disconnecting a client that does not read a large response",
+					"client", c.client.RemoteAddr(), "hint", "the client will reconnect; other responses need the memory")
+				c.close()
+			}
+		}
+	}
+}
