@@ -62,7 +62,7 @@
 // A story fails if the sidecars cause a skipped record, a lost rewind, a fatal error or an idle pod. It also fails if a
 // stall is over 10 s longer than on Kafka, or if two pods both read five more consecutive records than they do there.
 //
-// docs/performance.md#where-stalls-are-longer lists the longer stalls that are known. Only its first ten rows are
+// docs/performance.md#where-stalls-are-longer lists the longer stalls that are known. Only its first eleven rows are
 // accepted differences, so a story that meets one of the others fails. So does TestGracefulStopsOnBusyNode with
 // -app-cpu 0.
 package twin

@@ -22,6 +22,9 @@ var acceptedDifferences = []struct {
 }{
 	{"You run `handover` or `adopt`", 15 * time.Second, func(e episode) bool { return e.has("handover", "adopt") }},
 	{"The first sidecar starts", 15 * time.Second, func(e episode) bool { return e.startedFirstSidecar }},
+	{"A rollout removes the sidecars from static members", 15 * time.Second, func(e episode) bool {
+		return strings.HasPrefix(e.kind, "static") && e.has("roll") && e.migrated
+	}},
 	{"A sidecar is down for 10 s", 20 * time.Second, func(e episode) bool { return e.has("crash-sidecar") }},
 	{"A majority of the voters is lost", 25 * time.Second, func(e episode) bool { return e.lostMajority }},
 	{"A KIP-848 member dies in a migration, or hangs in an automatic one", 25 * time.Second, func(e episode) bool {
