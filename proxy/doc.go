@@ -20,7 +20,7 @@
 //   - A librdkafka producer that waits for a coordinator that it has discarded is woken up (transactions.go).
 //   - A producer's Produce and TxnOffsetCommit requests wait up to 500 ms for each other (txnturns.go).
 //   - After a suspension or a long upstream outage, Fetch responses wait until consumers have had time to heartbeat
-//     (suspend.go).
+//     with a coordinator, but for at most 15 s (suspend.go).
 //   - COORDINATOR_LOAD_IN_PROGRESS for a joining heartbeat is delayed, because Java clients do not back off
 //     (joinbackoff.go).
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +16,27 @@ import (
 )
 
 // Tests of what happens to whole nodes. e2e/kubernetes has them with real ones.
+
+func TestStatusAndDoctorSayThatOneMachineHoldsTheQuorum(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		cluster := program.StartCluster(t, 3, "--machine", "shared")
+		pod := cluster.Active()
+		const note = "one machine holds the quorum (shared has 3 of 3 voters)"
+		if out := pod.Output("status"); !strings.Contains(out, note) {
+			t.Errorf("status does not say %q:\n%s", note, out)
+		}
+
+		doctor := pod.Command("doctor")
+		doctor.Wait(t)
+		isWarning := func(line string) bool {
+			return strings.HasPrefix(strings.ToLower(line), "warn") && strings.Contains(line, note)
+		}
+		if out := doctor.Stdout.String(); !slices.ContainsFunc(strings.Split(out, "\n"), isWarning) {
+			t.Errorf("doctor does not warn of %q:\n%s", note, out)
+		}
+	})
+}
 
 // The consumer is made by hand, because franz-go would give up its partitions during the cut. Java's does not.
 func TestRecordsWaitAfterACutUntilTheMemberKnowsOfItsLoss(t *testing.T) {

@@ -199,7 +199,7 @@ func (s *Sidecar) openProxy() error {
 		login = nil // clients with their own credentials then use the existing connections
 	}
 	var lastOutage func() time.Time
-	if s.mirror() != nil {
+	if s.mirror() != nil || peers != nil { // otherwise nobody else could get the partitions
 		lastOutage = s.upstream.LastOutage
 	}
 	s.viewSlots = make(chan struct{}, maxViews)

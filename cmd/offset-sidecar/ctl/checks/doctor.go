@@ -197,6 +197,9 @@ func (d *doctor) checkSidecar() {
 			"the sidecar at --admin %s belongs to cluster %s, not %s", addr, s.Cluster, d.config.Cluster)
 	case s.ActiveNode == "" && !s.Active:
 		d.fail("sidecar", "see 'offset-sidecar members'", "running: %s", s.Summary)
+	case status.MachineNote(s.Members) != "":
+		d.warn("sidecar", "'offset-sidecar members' shows each voter's machine; on Kubernetes, delete one of the pods "+
+			"that share a node, once another node has capacity", "running: %s", s.Summary)
 	case status.ClientACLsNote(s.Members) != "":
 		d.warn("sidecar", "", "running: %s", s.Summary)
 	default:
