@@ -25,6 +25,8 @@ type Link struct {
 	Cut bool
 	// Refuse fails new streams with ECONNREFUSED, and loses packets. It leaves the existing streams alone.
 	Refuse bool
+	// LosePackets leaves streams alone, like a firewall that blocks only UDP.
+	LosePackets bool
 	// Stall makes writes to streams wait, as if the receiver had stopped reading long ago.
 	Stall bool
 	// Delay is how long packets and data take to arrive.

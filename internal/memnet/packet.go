@@ -95,7 +95,7 @@ func (p *packetConn) send(b []byte, addr string) error {
 	n := p.host.network
 	to := n.hostAt(p.host, remote.Addr())
 	link := n.links[route{p.host, to}]
-	if to == nil || link.Cut || link.Refuse {
+	if to == nil || link.Cut || link.Refuse || link.LosePackets {
 		return nil
 	}
 	if receiver := socketAt(to.packets, remote); receiver != nil {

@@ -35,6 +35,7 @@ type Pool struct {
 	identity    atomic.Pointer[identity]
 	brokenConns atomic.Uint64 // connections that timed out or were closed early
 	rejections  atomic.Uint64 // counted by reject
+	udpFailures atomic.Uint64 // counted by warnBlockedUDP
 	lastJoin    atomic.Pointer[JoinResult]
 	outsiders   outsiders
 	foreigners  nodeSet // rejected for their namespace

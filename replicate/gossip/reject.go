@@ -66,6 +66,12 @@ var rejectionPatterns = []string{
 	"double packet label", "not supported",
 }
 
+// blockedUDPPattern matches memberlist's warning about a peer that has answered a probe only over TCP.
+const blockedUDPPattern = "over TCP but UDP probes failed"
+
+// minUDPFailures keeps a few lost packets out of the log.
+const minUDPFailures = 4
+
 // Network errors, which memberlist logs with the same prefixes as rejections. They say nothing about who the sender is.
 var (
 	timeoutPatterns    = []string{"i/o timeout", "connection timed out"}
@@ -78,6 +84,8 @@ func (l *logWriter) Write(line []byte) (int, error) {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 	}
 	switch {
+	case strings.Contains(text, blockedUDPPattern):
+		l.warnBlockedUDP(text)
 	case !strings.HasPrefix(text, "[ERR]") || !has(rejectionPatterns) || l.pool.isCanceledDial(text):
 	case has(timeoutPatterns):
 		l.warnBrokenConn("gossip connection timed out", text)
@@ -105,5 +113,13 @@ func (g *Pool) isCanceledDial(text string) bool {
 func (l *logWriter) warnBrokenConn(message, text string) {
 	if n := l.pool.brokenConns.Add(1); n&(n-1) == 0 {
 		l.pool.log.Warn(message, "err", text, "count", n)
+	}
+}
+
+// warnBlockedUDP counts a probe that has succeeded only over TCP. It logs when the count is a power of two.
+func (l *logWriter) warnBlockedUDP(text string) {
+	if n := l.pool.udpFailures.Add(1); n >= minUDPFailures && n&(n-1) == 0 {
+		l.pool.log.Warn("peer responds over TCP, but not over UDP", "err", text, "count", n,
+			"hint", "allow UDP between the sidecars on the port of --gossip; without it, they notice changes later")
 	}
 }
