@@ -1,6 +1,6 @@
 # Overlay for collector.yaml. The collector merges its --config files, and later files take precedence.
 exporters:
-  otlp: {endpoint: "jaeger:4317", tls: {insecure: true}}
+  otlp_grpc: {endpoint: "jaeger:4317", tls: {insecure: true}}
 service:
   pipelines:
-    traces: {exporters: [debug, otlp]}
+    traces: {exporters: [debug, otlp_grpc]}

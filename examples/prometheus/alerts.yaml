@@ -4,7 +4,8 @@ groups:
   - name: offset-sidecar
     rules:
       - alert: OffsetSidecarNoneActive
-        expr: sum by (job, cluster) (offset_sidecar_active * on (job, instance) group_left (cluster) offset_sidecar_build_info) == 0
+        # With pushed metrics, the last sample of a dead sidecar stays visible for 5 minutes.
+        expr: sum by (job, cluster) ((offset_sidecar_active and time() - timestamp(offset_sidecar_active) < 90) * on (job, instance) group_left (cluster) offset_sidecar_build_info) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -20,8 +21,9 @@ groups:
           do: Restart them. If their disks are lost too, groups resume from the offsets mirrored upstream. If you stopped them on purpose, the alert clears within an hour.
 
       - alert: OffsetSidecarTwoActive
-        expr: sum by (job, cluster) (offset_sidecar_active * on (job, instance) group_left (cluster) offset_sidecar_build_info) > 1
-        for: 1m
+        # Likewise. This waits for longer than a dead sidecar's sample counts.
+        expr: sum by (job, cluster) ((offset_sidecar_active and time() - timestamp(offset_sidecar_active) < 90) * on (job, instance) group_left (cluster) offset_sidecar_build_info) > 1
+        for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} sidecars of {{ $labels.cluster }} are active at the same time, so records are consumed more than once."

@@ -36,6 +36,16 @@ tests:
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 30m, exp_samples: []}
 
+  - name: with pushed metrics, a failover fires no alert
+    interval: 1m
+    input_series:
+      - {series: 'offset_sidecar_build_info{job="a", instance="killed", cluster="c"}', values: 1x9}
+      - {series: 'offset_sidecar_active{job="a", instance="killed"}', values: 1x9}
+      - {series: 'offset_sidecar_build_info{job="a", instance="2", cluster="c"}', values: 1x20}
+      - {series: 'offset_sidecar_active{job="a", instance="2"}', values: 0x8 1x11}
+    promql_expr_test:
+      - {expr: 'max_over_time(ALERTS{alertstate="firing"}[20m])', eval_time: 20m, exp_samples: []}
+
   - name: a pause fires only after an hour
     interval: 1m
     input_series:
