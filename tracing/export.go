@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"go.opentelemetry.io/otel/exporters/stdout/stdouttrace"
-	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
-	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 )
 
@@ -69,7 +67,9 @@ func newExporters(env environment) ([]*retryingExporter, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, newRetryingExporter(exporter, to.url, env.log))
+		retrying := newRetryingExporter(exporter, to.url, env.log)
+		retrying.failureHint = to.failureHint()
+		all = append(all, retrying)
 	}
 	if slices.Contains(kinds, "console") {
 		exporter, err := stdouttrace.New()
@@ -81,22 +81,12 @@ func newExporters(env environment) ([]*retryingExporter, error) {
 	return all, nil
 }
 
-// checkBatching replaces the OTEL_BSP_ values with which the SDK would panic or spin.
+// checkBatching replaces an OTEL_BSP_SCHEDULE_DELAY with which the SDK would spin.
 func (e environment) checkBatching(o *sdktrace.BatchSpanProcessorOptions) {
-	positive := func(name string, value, fallback int) int {
-		if value > 0 {
-			return value
-		}
-		if getenv(name) != "" { // otherwise the SDK derived the value from another variable
-			e.ignore(name, getenv(name), "a positive integer")
-		}
-		return fallback
+	if o.BatchTimeout <= 0 {
+		e.ignore("OTEL_BSP_SCHEDULE_DELAY", getenv("OTEL_BSP_SCHEDULE_DELAY"), "a positive integer")
+		o.BatchTimeout = sdktrace.DefaultScheduleDelay * time.Millisecond
 	}
-	o.MaxQueueSize = positive("OTEL_BSP_MAX_QUEUE_SIZE", o.MaxQueueSize, sdktrace.DefaultMaxQueueSize)
-	o.MaxExportBatchSize = positive("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", o.MaxExportBatchSize,
-		sdktrace.DefaultMaxExportBatchSize)
-	delay := positive("OTEL_BSP_SCHEDULE_DELAY", int(o.BatchTimeout.Milliseconds()), sdktrace.DefaultScheduleDelay)
-	o.BatchTimeout = time.Duration(delay) * time.Millisecond
 }
 
 // Open enables span creation. node identifies this sidecar in the spans.
@@ -104,7 +94,7 @@ func (t *Tracer) Open(node string) {
 	if t == nil {
 		return
 	}
-	res, err := newResource(t.config.Version, node)
+	res, err := newResource(t.config.Version, node, t.config.SharesEnvironment)
 	if err != nil {
 		t.config.Logger.Warn("ignoring invalid entries in OTEL_RESOURCE_ATTRIBUTES", "err", err)
 	}
@@ -120,13 +110,6 @@ func (t *Tracer) Open(node string) {
 		return sdktrace.NewTracerProvider(options...).Tracer(scope, trace.WithInstrumentationVersion(t.config.Version))
 	}
 	t.tracers.Store(&tracerPair{sampled: tracer(), always: tracer(sdktrace.WithSampler(sdktrace.AlwaysSample()))})
-}
-
-// newResource returns the OpenTelemetry resource that identifies this sidecar.
-func newResource(version, node string) (*resource.Resource, error) {
-	return resource.New(context.Background(), resource.WithTelemetrySDK(), resource.WithHost(), resource.WithAttributes(
-		semconv.ServiceName("offset-sidecar"), semconv.ServiceVersion(version), semconv.ServiceInstanceID(node),
-	), resource.WithFromEnv())
 }
 
 // Destination describes where spans are sent.

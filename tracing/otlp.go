@@ -3,7 +3,6 @@ package tracing
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,7 +15,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/go-logr/logr"
-	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/exporters/otlp/otlpmetric/otlpmetricgrpc"
 	"go.opentelemetry.io/otel/exporters/otlp/otlpmetric/otlpmetrichttp"
@@ -24,6 +22,7 @@ import (
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"google.golang.org/grpc/credentials"
 )
 
 // An export that a busy collector refuses is retried, first after initialBackoff. After maxRetryTime the spans are dropped
@@ -38,9 +37,10 @@ const (
 // the INSECURE variable turn off TLS for an https URL.
 type collector struct {
 	grpc         bool
-	url          string // without credentials or query, so it can be logged
-	isGRPCTarget bool   // url is a gRPC target such as dns:///collector:4317
-	insecure     bool   // no TLS; for a URL, the scheme decides instead
+	url          string      // without credentials or query, so it can be logged
+	isGRPCTarget bool        // url is a gRPC target such as dns:///collector:4317
+	insecure     bool        // no TLS; for a URL, the scheme decides instead
+	tls          *tls.Config // nil unless there is a client certificate
 }
 
 // newCollector returns the collector for a signal, "traces" or "metrics". Its errors do not quote the endpoint or the
@@ -79,7 +79,26 @@ func newCollector(env environment, signal string) (c collector, err error) {
 		}
 		c.url = (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String() // all that the exporters use
 	}
-	return c, checkCredentials(variable)
+	if err := checkHeaders(variable); err != nil {
+		return c, err
+	}
+	c.tls, err = loadTLS(variable, env.log)
+	return c, err
+}
+
+// failureHint returns the advice for a failed export. The error of a wrong protocol is unreadable, so it names that.
+func (c collector) failureHint() string {
+	protocol, other, otherPort := "http/protobuf", "grpc", ":4317"
+	if c.grpc {
+		protocol, other, otherPort = "grpc", "http/protobuf", ":4318"
+	}
+
+	if strings.Contains(c.url+"/", otherPort+"/") {
+		return fmt.Sprintf("the sidecar sends %s, but that port usually expects %s: set OTEL_EXPORTER_OTLP_PROTOCOL=%s",
+			protocol, other, other)
+	}
+	return fmt.Sprintf("check the collector, and that it accepts %s at that port (OTEL_EXPORTER_OTLP_PROTOCOL); "+
+		"consumer groups and Kafka traffic are not affected", protocol)
 }
 
 // setGRPCEndpoint sets the destination from HOST[:PORT], where the port defaults to 443, or from a gRPC target with a
@@ -107,26 +126,12 @@ func (c *collector) setGRPCEndpoint(endpoint string) bool {
 	return true
 }
 
-// checkCredentials returns an error for invalid headers or certificates. The SDK would export without them.
-func checkCredentials(variable func(suffix string) string) error {
+// checkHeaders returns an error for invalid headers. The SDK would export without them.
+func checkHeaders(variable func(suffix string) string) error {
 	for _, h := range strings.Split(getenv(variable("HEADERS")), ",") {
 		_, value, found := strings.Cut(h, "=")
 		if _, err := url.PathUnescape(value); strings.TrimSpace(h) != "" && (!found || err != nil) {
 			return fmt.Errorf("%s must be NAME=VALUE[,…]", variable("HEADERS"))
-		}
-	}
-	if file := getenv(variable("CERTIFICATE")); file != "" {
-		pem, err := input.Settings.ReadFile(file)
-		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(pem) {
-			err = errors.New("no certificate in " + file)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", variable("CERTIFICATE"), err)
-		}
-	}
-	if file, key := getenv(variable("CLIENT_CERTIFICATE")), getenv(variable("CLIENT_KEY")); file != "" || key != "" {
-		if _, err := tls.LoadX509KeyPair(file, key); err != nil {
-			return fmt.Errorf("%s: %w", variable("CLIENT_CERTIFICATE"), err)
 		}
 	}
 	return nil
@@ -151,17 +156,23 @@ func (l sdkLog) Enabled(level int) bool         { return level <= 1 } // the SDK
 func (l sdkLog) WithValues(...any) logr.LogSink { return l }
 func (l sdkLog) WithName(string) logr.LogSink   { return l }
 
-func (l sdkLog) Info(_ int, text string, _ ...any) {
+func (l sdkLog) Info(_ int, text string, fields ...any) {
+	if len(fields) > 1 && fields[0] == "environment variable" {
+		variable := fmt.Sprint(fields[1])
+
+		// newCollector checks the endpoint, and accepts more forms than the SDK.
+		if strings.HasSuffix(variable, "_ENDPOINT") {
+			return
+		}
+		text = variable + ": " + text
+	}
 	l.warnings.WarnLimited(text, 1, "OpenTelemetry", "err", text, "hint", "check the OTEL_ variables")
 }
 
 func (l sdkLog) Error(err error, text string, fields ...any) {
-	if len(fields) > 1 && fields[0] == "environment variable" {
-		text = fmt.Sprintf("%v: %s", fields[1], text)
-	}
 	// These errors quote the endpoint or a header, which newCollector checks.
 	if !errors.As(err, new(*url.Error)) && !errors.As(err, new(url.EscapeError)) {
-		l.Info(0, fmt.Sprintf("%s: %v", text, err))
+		l.Info(0, fmt.Sprintf("%s: %v", text, err), fields...)
 	}
 }
 
@@ -196,9 +207,17 @@ func (c collector) newSpanExporter(ctx context.Context) (sdktrace.SpanExporter, 
 		Enabled: true, InitialInterval: initialBackoff, MaxInterval: maxRetryTime, MaxElapsedTime: maxRetryTime,
 	}
 	if !c.grpc {
-		return otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(c.url), otlptracehttp.WithRetry(retry))
+		options := []otlptracehttp.Option{otlptracehttp.WithEndpointURL(c.url), otlptracehttp.WithRetry(retry)}
+		if c.tls != nil {
+			options = append(options, otlptracehttp.WithTLSClientConfig(c.tls))
+		}
+		return otlptracehttp.New(ctx, options...)
 	}
+
 	options := []otlptracegrpc.Option{otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig(retry))}
+	if c.tls != nil {
+		options = append(options, otlptracegrpc.WithTLSCredentials(credentials.NewTLS(c.tls)))
+	}
 	if !c.isGRPCTarget {
 		options = append(options, otlptracegrpc.WithEndpointURL(c.url))
 	} else if options = append(options, otlptracegrpc.WithEndpoint(c.url)); c.insecure {
@@ -208,13 +227,25 @@ func (c collector) newSpanExporter(ctx context.Context) (sdktrace.SpanExporter, 
 }
 
 func (c collector) newMetricExporter(ctx context.Context) (sdkmetric.Exporter, error) {
-	switch {
-	case !c.grpc:
-		return otlpmetrichttp.New(ctx, otlpmetrichttp.WithEndpointURL(c.url))
-	case !c.isGRPCTarget:
-		return otlpmetricgrpc.New(ctx, otlpmetricgrpc.WithEndpointURL(c.url))
-	case c.insecure:
-		return otlpmetricgrpc.New(ctx, otlpmetricgrpc.WithEndpoint(c.url), otlpmetricgrpc.WithInsecure())
+	if !c.grpc {
+		options := []otlpmetrichttp.Option{otlpmetrichttp.WithEndpointURL(c.url)}
+		if c.tls != nil {
+			options = append(options, otlpmetrichttp.WithTLSClientConfig(c.tls))
+		}
+		return otlpmetrichttp.New(ctx, options...)
 	}
-	return otlpmetricgrpc.New(ctx, otlpmetricgrpc.WithEndpoint(c.url))
+
+	var options []otlpmetricgrpc.Option
+	if c.tls != nil {
+		options = append(options, otlpmetricgrpc.WithTLSCredentials(credentials.NewTLS(c.tls)))
+	}
+	switch {
+	case !c.isGRPCTarget:
+		options = append(options, otlpmetricgrpc.WithEndpointURL(c.url))
+	case c.insecure:
+		options = append(options, otlpmetricgrpc.WithEndpoint(c.url), otlpmetricgrpc.WithInsecure())
+	default:
+		options = append(options, otlpmetricgrpc.WithEndpoint(c.url))
+	}
+	return otlpmetricgrpc.New(ctx, options...)
 }

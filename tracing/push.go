@@ -27,7 +27,7 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 		return
 	}
 	to, err := newCollector(env, "metrics")
-	exporter := &metricExporter{logger: logger.With("to", to.url)}
+	exporter := &metricExporter{logger: logger.With("to", to.url), failureHint: to.failureHint()}
 	if err == nil {
 		exporter.Exporter, err = to.newMetricExporter(ctx)
 	}
@@ -39,7 +39,7 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 	groups := t.newMeter(sdkmetric.WithReader(exporter.groups))
 	t.addGroups(groups, exporter.Exporter.Temporality(sdkmetric.InstrumentKindObservableCounter))
 	// The provider of /metrics cannot be shared, because it is created before the node id is known.
-	res, _ := newResource(t.config.Version, node) // Tracer.Open logs this error
+	res, _ := newResource(t.config.Version, node, false) // Tracer.Open logs this error
 	m := t.sidecarMeter(sdkmetric.WithResource(res), sdkmetric.WithReader(sdkmetric.NewPeriodicReader(exporter,
 		sdkmetric.WithMaxExportBatchSize(maxPointsPerExport), sdkmetric.WithProducer(exporter))))
 	if err := errors.Join(m.err, groups.err); err != nil {
@@ -60,13 +60,14 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 // A collection can take several messages, and the collector may reject one of them every time.
 type metricExporter struct {
 	sdkmetric.Exporter
-	groups     sdkmetric.Reader
-	logger     *slog.Logger
-	lastFailed atomic.Bool // the latest message failed
-	failures   int         // failed messages in the current collection
-	warned     bool
-	remarks    remarks
-	resumeAt   time.Time // the collector has asked for no message before this
+	groups      sdkmetric.Reader
+	logger      *slog.Logger
+	failureHint string
+	lastFailed  atomic.Bool // the latest message failed
+	failures    int         // failed messages in the current collection
+	warned      bool
+	remarks     remarks
+	resumeAt    time.Time // the collector has asked for no message before this
 }
 
 // Temporality makes the sidecar's own counters deltas under the preference "lowmemory", like synchronous counters.
@@ -107,7 +108,7 @@ func (e *metricExporter) Export(ctx context.Context, metrics *metricdata.Resourc
 	e.failures++
 	if !e.warned && !errors.Is(ctx.Err(), context.Canceled) {
 		e.warned = true
-		e.logger.Warn("metrics export failed", "err", truncateError(err), "hint", exportFailureHint)
+		e.logger.Warn("metrics export failed", "err", truncateError(err), "hint", e.failureHint)
 	}
 	return nil
 }

@@ -13,14 +13,12 @@ import (
 // maxDelayedAttempts is how often a batch is offered to a collector that asks for a delay. It may never take that one.
 const maxDelayedAttempts = 3
 
-// exportFailureHint is logged when traces or metrics cannot be exported.
-const exportFailureHint = "check the collector; consumer groups and Kafka traffic are not affected"
-
 // retryingExporter retries the exports that the collector asks to delay. It logs once when exports start to fail and once when they recover.
 type retryingExporter struct {
 	sdktrace.SpanExporter
 	queue       sdktrace.SpanProcessor // set by Tracer.Open
 	destination string
+	failureHint string
 	logger      *slog.Logger
 	remarks     remarks
 	failing     atomic.Bool
@@ -69,9 +67,9 @@ func (w *retryingExporter) logChange(err error, delay time.Duration) {
 		w.logger.Info("trace export resumed")
 	case delay > 0:
 		w.logger.Warn("trace export is delayed by the collector", "for", delay, "err", truncateError(err),
-			"hint", exportFailureHint)
+			"hint", "the collector is overloaded; consumer groups and Kafka traffic are not affected")
 	default:
-		w.logger.Warn("trace export failed, dropping spans", "err", truncateError(err), "hint", exportFailureHint)
+		w.logger.Warn("trace export failed, dropping spans", "err", truncateError(err), "hint", w.failureHint)
 	}
 }
 

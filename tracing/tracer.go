@@ -56,7 +56,9 @@ type TracerConfig struct {
 	ErrorName func(code int16) string // "NOT_COORDINATOR" for 16
 	// FrequentRatio is the sampling ratio for frequent requests. See [Tracer.Request].
 	FrequentRatio float64
-	Logger        *slog.Logger
+	// SharesEnvironment is set if the OTEL_ variables are also meant for an application that this process starts.
+	SharesEnvironment bool
+	Logger            *slog.Logger
 }
 
 // Attr is a span attribute. The keys are defined in spans.go.

@@ -29,6 +29,7 @@ type Process struct {
 func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 	tracing.LogTo(logger)
 	config.Memory = p.MemoryLimit
+	config.Tracing.SharesEnvironment = p.Command != nil
 	s, err := p.openInterruptibly(logger, func() (*Sidecar, error) { return Open(config, logger) })
 	if err != nil {
 		return err

@@ -125,11 +125,12 @@ func (s *Sidecar) openTelemetry() (err error) {
 	}
 	s.onClose(func() { _ = s.telemetry.Close() })
 	s.tracer = tracing.NewTracer(tracing.TracerConfig{
-		Version:       s.config.Version,
-		APIName:       kmsg.NameForKey,
-		ErrorName:     errorName,
-		FrequentRatio: s.config.Tracing.DataRatio,
-		Logger:        s.logger,
+		Version:           s.config.Version,
+		APIName:           kmsg.NameForKey,
+		ErrorName:         errorName,
+		FrequentRatio:     s.config.Tracing.DataRatio,
+		SharesEnvironment: s.config.Tracing.SharesEnvironment,
+		Logger:            s.logger,
 	})
 	s.onClose(s.tracer.Close)
 	return nil

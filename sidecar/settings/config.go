@@ -72,6 +72,8 @@ type Config struct {
 	Tracing struct {
 		DataRatio   float64
 		RecordLinks bool
+		// SharesEnvironment is set if the sidecar starts the application, which inherits its OTEL_ variables.
+		SharesEnvironment bool
 	}
 	Admin struct {
 		HTTP            string        // "" = off

@@ -183,6 +183,7 @@ func (a *attempt) openSidecar(ctx context.Context, open Opener, log io.Writer) (
 	if err := os.RemoveAll(a.config.DataDir); err != nil {
 		return fmt.Errorf("--state-dir: %w", err)
 	}
+	a.config.Tracing.SharesEnvironment = len(a.command) > 0
 	if a.sidecar, err = open(a.config, log); err != nil {
 		return err
 	}
