@@ -74,6 +74,7 @@ type entry struct {
 	bytes        int
 	requests     int
 	takenAt      time.Time       // when the appender took it
+	appliedAt    time.Time       // when it began to wait for the in-sync replicas
 	requestSpans []*tracing.Span // spans of those requests
 	span         *tracing.Span   // the entry's own span, a child of requestSpans[0]
 }
@@ -214,7 +215,7 @@ func (c *Coordinator) handleEvent(event replicate.Event) error {
 		c.runPostponed()
 	case replicate.Stored:
 		if a := c.activation; a != nil && a.term == event.Term {
-			c.handleStored(event.Index)
+			c.handleStored(event.Index, event.Awaited)
 		}
 	case replicate.Ignored:
 		if a := c.activation; a != nil && a.term == event.Term {
@@ -297,7 +298,7 @@ func (c *Coordinator) handleApplied(event replicate.Event) {
 func (c *Coordinator) sendReplies(e *entry, event replicate.Event) {
 	a := c.activation
 	if event.Stored {
-		c.handleStored(event.Index)
+		c.handleStored(event.Index, event.Awaited)
 	}
 	stored := event.Stored || event.Index <= a.storedIndex
 	waiting := e.replies[:0]
@@ -309,18 +310,19 @@ func (c *Coordinator) sendReplies(e *entry, event replicate.Event) {
 		}
 	}
 	if !stored { // even if no reply waits yet; see group.Reply.AcksEarlier
-		a.awaitingStore = append(a.awaitingStore, &entry{index: event.Index, replies: waiting})
+		a.awaitingStore = append(a.awaitingStore, &entry{index: event.Index, replies: waiting, appliedAt: time.Now()})
 	}
 }
 
 // handleStored sends the replies of all entries up to the raft index that every in-sync replica has now stored.
-func (c *Coordinator) handleStored(index uint64) {
+func (c *Coordinator) handleStored(index uint64, awaited replicate.Awaited) {
 	a := c.activation
 	a.storedIndex = max(a.storedIndex, index)
 	for len(a.awaitingStore) > 0 && a.awaitingStore[0].index <= a.storedIndex {
 		e := a.awaitingStore[0]
 		a.awaitingStore[0] = nil
 		a.awaitingStore = a.awaitingStore[1:]
+		c.traceInSyncWait(e, awaited)
 		for _, parked := range e.replies {
 			c.conditionMet(parked)
 		}

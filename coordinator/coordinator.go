@@ -77,6 +77,8 @@ type Config struct {
 	AllowsLargeSeeks func() bool
 	// AddPods names the members' pods in the response to a seek or pause, outside the event loop. It may be nil.
 	AddPods func(*group.Description)
+	// PodOf returns the pod of a peer, or "". It must not block, and may be nil.
+	PodOf func(node string) string
 	// Memory is the process's memory limit in bytes, or 0 for none. backlog.go describes how it is divided.
 	Memory int64
 	// Starts sets the initial position of groups that have no committed offset (see startrules.go).
@@ -399,6 +401,9 @@ func (c *Coordinator) queueEffects(now time.Time, call uint64, effects group.Eff
 	a.add(call, effects)
 	for _, r := range effects.Rebalances {
 		c.recordRebalance(r)
+	}
+	for _, r := range effects.Replacements {
+		c.recordReplacement(now, r)
 	}
 	for _, r := range effects.Rejections {
 		if call == 0 || c.calls[call] != nil { // call is 0 if a timer caused it

@@ -68,6 +68,18 @@ func (c *Coordinator) traceRebalance(r *group.Rebalance) *tracing.Span {
 	return span
 }
 
+// recordReplacement logs a member that a restarted consumer has replaced, and emits a span for it.
+func (c *Coordinator) recordReplacement(now time.Time, r group.Replacement) {
+	span := c.config.Tracer.StartRoot(tracing.SpanReplacement, now, c.config.Tracer.IsForced(r.Group))
+	span.Set(tracing.AttrGroup.String(r.Group), tracing.AttrMember.String(r.New.ID),
+		tracing.AttrReplacedMember.String(r.Old.ID), tracing.AttrClient.String(r.New.Client),
+		tracing.AttrClientAddress.String(r.New.Host))
+	span.EndAt(now)
+
+	span.Logger(c.logger).Info("member replaced by its restarted consumer",
+		"group", r.Group, "client", r.New.String(), "member", r.New.ID, "replaces", r.Old.ID)
+}
+
 // startSpan starts the entry's span when it is first offered.
 func (e *entry) startSpan() {
 	if e.span == nil && len(e.requestSpans) > 0 {
@@ -102,6 +114,25 @@ func (c *Coordinator) traceBarrier(waiters []*parkedReply, began time.Time) {
 		}
 	}
 	span.End()
+}
+
+// traceInSyncWait adds a span to each request whose reply has waited for the in-sync replicas to store e.
+func (c *Coordinator) traceInSyncWait(e *entry, awaited replicate.Awaited) {
+	for _, parked := range e.replies {
+		r := c.calls[parked.reply.Call]
+		if r == nil || !r.Span.Traced() {
+			continue
+		}
+
+		span := r.Span.Child(tracing.SpanInSyncWait, e.appliedAt)
+		if awaited.Node != "" {
+			span.Set(tracing.AttrPeer.String(awaited.Node), tracing.AttrOutcome.String(awaited.Outcome))
+		}
+		if c.config.PodOf != nil && c.config.PodOf(awaited.Node) != "" {
+			span.Set(tracing.AttrPeerPod.String(c.config.PodOf(awaited.Node)))
+		}
+		span.End()
+	}
 }
 
 // traceWait records on the span how long a member waited for the rest of its group.

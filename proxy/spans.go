@@ -168,9 +168,17 @@ func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, re
 	}
 
 	attributes = append(attributes, tracing.AttrTopic.String(offsets[0].topic))
-	if len(offsets) == 1 {
-		attributes = append(attributes,
-			tracing.AttrPartition.String(strconv.Itoa(int(offsets[0].id))), tracing.AttrOffset.Int64(offsets[0].offset))
+	if len(offsets) > 1 {
+		return attributes
+	}
+
+	only := offsets[0]
+	attributes = append(attributes,
+		tracing.AttrPartition.String(strconv.Itoa(int(only.id))), tracing.AttrCommitted.Int64(only.offset))
+
+	// A commit names the next record to read, but the semantic conventions mean the one that is settled.
+	if only.offset > 0 {
+		attributes = append(attributes, tracing.AttrOffset.Int64(only.offset-1))
 	}
 	return attributes
 }

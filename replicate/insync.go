@@ -45,9 +45,10 @@ type insyncSet struct {
 	termEnded     bool                   // no replica joins once the term has ended
 	members       map[raft.ServerID]bool // servers in the latest configuration; nil if unknown
 	replicas      map[raft.ServerID]*replicaProgress
-	inSyncCount   int    // number of in-sync replicas, excluding the leader
-	lastIndex     uint64 // the leader's last index
-	reportedMatch uint64 // minMatch when advanced was last signaled or a replica joined
+	inSyncCount   int     // number of in-sync replicas, excluding the leader
+	lastIndex     uint64  // the leader's last index
+	reportedMatch uint64  // minMatch when advanced was last signaled or a replica joined
+	awaited       Awaited // what first advanced minMatch since the last call of takeAwaited
 	appendTimes   []appendTime
 	timer         *time.Timer // runs tick; nil if not armed
 	stopped       bool
@@ -167,10 +168,20 @@ func (s *insyncSet) minMatch() uint64 {
 	return low
 }
 
-// notify signals advanced if minMatch has increased.
-func (s *insyncSet) notify() {
+// takeAwaited returns the replica that has held back the result of storedIndex since the last call.
+func (s *insyncSet) takeAwaited() Awaited {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	awaited := s.awaited
+	s.awaited = Awaited{}
+	return awaited
+}
+
+// notify signals advanced if minMatch has increased because of something that a replica did.
+func (s *insyncSet) notify(id raft.ServerID, outcome string) {
 	if low := s.minMatch(); low > s.reportedMatch && !s.termEnded {
 		s.reportedMatch = low
+		s.awaited = cmp.Or(s.awaited, Awaited{Node: string(id), Outcome: outcome})
 		select {
 		case s.advanced <- struct{}{}:
 		default:
@@ -251,7 +262,7 @@ func (s *insyncSet) recordAck(id raft.ServerID, term, index, previous uint64, no
 
 	r.match = max(r.match, index)
 	if r.inSync {
-		s.notify()
+		s.notify(id, "stored")
 		return
 	}
 
@@ -327,7 +338,7 @@ func (s *insyncSet) remove(id raft.ServerID, now time.Time, why string) {
 	s.inSyncCount--
 	s.logger.Info("replica is no longer in sync",
 		"node", id, "term", s.term, "reason", why, "back_after", r.rejoinDelay)
-	s.notify()
+	s.notify(id, "no longer in sync: "+why)
 }
 
 // evictLagging removes replicas that are too far behind. It returns when to check again, or the zero time if no check

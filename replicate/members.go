@@ -272,6 +272,15 @@ func (n *Node) RevisionOf(node string) (revision string, isKnown bool) {
 	return member.Tags[gossip.TagRevision], isKnown
 }
 
+// PodOf returns the name of a peer's pod, or "" if that is unknown.
+func (n *Node) PodOf(node string) string {
+	if n.membership == nil {
+		return ""
+	}
+	member, _ := n.membership.gossip.Member(node)
+	return member.Tags[gossip.TagPod]
+}
+
 // addReplicaInfo merges the leader's replication progress into members.
 func addReplicaInfo(members []MemberInfo, replicas []replicaStatus) {
 	for _, r := range replicas {

@@ -191,8 +191,9 @@ func (r *replica) reportStored() {
 	for {
 		select {
 		case <-r.transport.insync.advanced:
+			awaited := r.transport.insync.takeAwaited()
 			term, index := r.transport.insync.storedIndex()
-			if !r.sendEvent(Event{Kind: Stored, Term: term, Index: index}) {
+			if !r.sendEvent(Event{Kind: Stored, Term: term, Index: index, Awaited: awaited}) {
 				return
 			}
 		case <-r.stop:

@@ -60,5 +60,13 @@ type Event struct {
 	// Stored is set on an Applied event if all required replicas already have the entry. Otherwise a Stored event
 	// follows.
 	Stored bool
-	Err    error
+	// Awaited is set on a Stored event.
+	Awaited Awaited
+	Err     error
+}
+
+// Awaited is the in-sync replica that commits have waited for longest.
+type Awaited struct {
+	Node    string
+	Outcome string // "stored", or why the replica has left the in-sync set
 }

@@ -60,6 +60,7 @@ func startCollector(t *testing.T) *collector {
 	t.Helper()
 	c := new(collector)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Connection", "close") // an idle connection would stop a fake clock
 		body := io.Reader(r.Body)
 		if r.Header.Get("Content-Encoding") == "gzip" {
 			body, _ = gzip.NewReader(body)
@@ -152,9 +153,9 @@ func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
 	for _, s := range []*span{root, active} {
 		for attribute, want := range map[string]string{
 			"messaging.system": "kafka", "messaging.operation.name": "commit", "messaging.operation.type": "settle",
-			"messaging.destination.name": "numbers", "messaging.destination.partition.id": "0", "messaging.kafka.offset": "1",
+			"messaging.destination.name": "numbers", "messaging.destination.partition.id": "0", "messaging.kafka.offset": "0",
 			"messaging.consumer.group.name": "readers", "messaging.client.id": "kgo", "client.address": "127.0.0.1",
-			"offset_sidecar.partitions": "1",
+			"offset_sidecar.partitions": "1", "offset_sidecar.committed_offset": "1",
 		} {
 			if got := s.get(attribute); got != want {
 				t.Errorf("%s is %q, want %q", attribute, got, want)

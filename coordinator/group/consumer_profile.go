@@ -158,6 +158,7 @@ func (g *consumerGroup) updateMember(
 
 	case m.id != p.id:
 		assignorBefore := g.assignorName(&s.cfg.Consumer)
+		g.noteReplacement(s, &m.identity, &p.identity, g.classicAssignment(m, m.owned()))
 		m = g.replaceMember(s, m, p.id)
 		g.setProfile(s, m, p)
 

@@ -24,7 +24,7 @@
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
 //	ownership             edit, base, start, consumer_handover
 //	diagnostics           activity, cause, classic_cause, commithistory, departures, describe, jumps, overview,
-//	                      rejection, release, release_name
+//	                      rejection, release, release_name, replacement
 //
 // Plumbing:
 //

@@ -149,6 +149,7 @@ func (s *State) replaceRestarted(c *classicGroup, old, m *member, join parkedReq
 	inPlace := stableFollower && usesBuiltinAssignor && c.fitsInPlace(m, old) && !old.isRevoking()
 	if !inPlace {
 		c.addCause(s, MemberRestarted, &old.identity, 0, nil)
+		c.noteDeparture(s, old.id, old.assignment, leaveKindOf(nil))
 		s.removeMember(c, old)
 		return false
 	}
@@ -172,6 +173,7 @@ func (s *State) takePlace(c *classicGroup, old, m *member, join parkedRequest) {
 	s.dismissSuccessor(old)
 	s.timers.cancel(&old.sessionTimer)
 	c.replace(old, m)
+	c.noteReplacement(s, &old.identity, &m.identity, old.assignment)
 	s.checkReleases(c.group.id)
 	s.resetSession(m)
 	s.putRound(c)

@@ -88,9 +88,10 @@ type Effects struct {
 	// none. Applying them in reverse order undoes the changes to the durable state.
 	Previous []Record
 	Replies  []Reply
-	// Finished rebalances and rejected requests. These are only for monitoring.
-	Rebalances []Rebalance
-	Rejections []Rejection
+	// Finished rebalances, replaced members and rejected requests. These are only for monitoring.
+	Rebalances   []Rebalance
+	Replacements []Replacement
+	Rejections   []Rejection
 }
 
 // Config holds the limits and timeouts of the group coordinator, named after Kafka's settings.

@@ -87,7 +87,7 @@ func (s *Sidecar) openCore(cluster *replicate.ClusterConfig) (c *core, err error
 	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout/2, s.tracer
 	config.AllowsLargeSeeks, config.AddPods = s.allowsLargeSeeks, s.addPods
 	config.Memory, config.Group.Catalog = s.config.Memory, s.topicUpstream
-	config.Group.Revision = s.revisionOf
+	config.Group.Revision, config.PodOf = s.revisionOf, c.node.PodOf
 	c.coordinator = coordinator.New(config, c.node, s.topicUpstream, s.logger, s.metrics)
 	c.coordinator.RelayTo(s.topicUpstream)
 	if s.config.Mirror.Modes.Any() || s.config.Mirror.EmbeddedBroker {
