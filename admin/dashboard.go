@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // Dashboard limits. Nothing is polled while there are no viewers.
@@ -56,7 +57,16 @@ func (s *Server) registerDashboard(mux *http.ServeMux, others http.Handler) {
 	for _, name := range modules {
 		mux.Handle("GET /dashboard/"+path.Base(name), serveEmbedded("text/javascript", path.Base(name)))
 	}
+	mux.Handle("GET /dashboard/statuses.js", serveAsset("text/javascript", statusesModule()))
 	mux.HandleFunc("GET /live", s.streamEvents)
+}
+
+// statusesModule returns the table of statuses as a JavaScript module, worst first.
+func statusesModule() []byte {
+	worstFirst := health.Statuses
+	slices.Reverse(worstFirst[:])
+	table, _ := json.Marshal(worstFirst)
+	return slices.Concat([]byte("export default "), table)
 }
 
 func serveEmbedded(kind, file string) http.Handler {
@@ -64,6 +74,10 @@ func serveEmbedded(kind, file string) http.Handler {
 	if err != nil {
 		panic(err)
 	}
+	return serveAsset(kind, text)
+}
+
+func serveAsset(kind string, text []byte) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		h := w.Header()
 		h.Set("Content-Type", kind+"; charset=utf-8")
@@ -132,7 +146,7 @@ func newGroupsPreview(all *report.List) groupsPreview {
 	sorted := make([]*report.GroupSummary, len(all.Groups))
 	for i := range all.Groups {
 		sorted[i] = &all.Groups[i]
-		preview.Counts[all.Groups[i].Trouble()]++
+		preview.Counts[all.Groups[i].Status]++
 	}
 	slices.SortStableFunc(sorted, report.WorstFirst)
 

@@ -21,7 +21,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 func getAs(t *testing.T, url string, header ...string) (*http.Response, string) {
@@ -238,12 +238,13 @@ func TestDashboardSendsLeastHealthyGroupsFirst(t *testing.T) {
 				all.Groups[i].Status = "idle"
 			}
 			if i == 997 {
-				all.Groups[i].Activity = &tracing.GroupActivity{Blocked: &tracing.Blocked{CrashLoop: true}}
+				all.Groups[i].Activity = &health.Activity{Blocked: &health.Blocked{CrashLoop: true}}
 			}
 			if i == 999 {
 				all.Groups[i].Refused = &report.Refusal{}
 			}
 		}
+		all.SetStatuses()
 		return all, nil
 	}
 	l := pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}

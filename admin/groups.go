@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -94,81 +93,6 @@ func Abbreviate(name string) string {
 	return name
 }
 
-// worstFirst returns a copy of all with the least healthy groups first. Ties keep their order, which is by name.
-func worstFirst(all []report.GroupSummary) []report.GroupSummary {
-	sorted := slices.Clone(all)
-	slices.SortStableFunc(sorted, func(a, b report.GroupSummary) int { return report.WorstFirst(&a, &b) })
-	return sorted
-}
-
-// WriteGroups writes a table of groups, least healthy first. It adds a REFUSED column if any group has refused clients.
-func WriteGroups(w io.Writer, all *report.List) error {
-	if len(all.Groups) == 0 {
-		_, err := fmt.Fprintln(w, "There are no groups yet. A group appears when a consumer uses it through a sidecar.")
-		return err
-	}
-
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(t, "GROUP\tSTATE\tSTATUS\tMEMBERS\tPARTITIONS\tLAG\tBEHIND\tOWNER\tLAST REBALANCE")
-	groups := worstFirst(all.Groups)
-	partial := false
-	if slices.ContainsFunc(groups, func(g report.GroupSummary) bool { return g.Refused != nil }) {
-		fmt.Fprint(t, "\tREFUSED")
-	}
-	fmt.Fprintln(t)
-
-	for _, g := range groups {
-		state := g.State
-		if state == report.DeadState {
-			state = "-"
-		}
-		if g.Kind == group.ConsumerType {
-			state += "/consumer"
-		}
-		members := int64(g.Members)
-		partitions := int64(g.Offsets)
-		lag := formatOptional(g.Lag)
-		if report.LagNote(g.Activity) != "" {
-			lag = lag + "+"
-			partial = true
-		}
-
-		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
-			Abbreviate(g.Group), state, cmp.Or(g.Trouble(), report.NotKnown), formatOptional(&members),
-			formatOptional(&partitions), lag, formatSeconds(g.Behind), FormatOwner(g.Home, g.Reason),
-			FormatTime(g.LastRebalance))
-		if g.Refused != nil {
-			phrase.Fprintf(t, "\t%s", g.Refused.Summary())
-		}
-		fmt.Fprintln(t)
-	}
-
-	if all.More > 0 {
-		phrase.Fprintf(t, "and %d more\n", all.More)
-	}
-	if partial {
-		fmt.Fprintln(t, "\nA lag with + leaves out partitions without a commit.")
-	}
-	if all.Measuring {
-		fmt.Fprintln(t, "\n"+report.MeasuringNote)
-	}
-	writeUnmirrored(t, groups)
-	return t.Flush()
-}
-
-// writeUnmirrored names the groups whose offsets do not reach the upstream cluster, one line for each reason.
-func writeUnmirrored(w io.Writer, groups []report.GroupSummary) {
-	byReason := map[string][]string{}
-	for _, g := range groups {
-		if g.Unmirrored != "" {
-			byReason[g.Unmirrored] = append(byReason[g.Unmirrored], Abbreviate(g.Group))
-		}
-	}
-	for _, why := range slices.Sorted(maps.Keys(byReason)) {
-		phrase.Fprintf(w, "\nThe offsets of %s are not mirrored: %s.\n", phrase.ShortList(byReason[why], ", "), why)
-	}
-}
-
 // FormatTime formats t in local time, or returns "-" for the zero time. It includes the zone offset, because the
 // sidecar, the consumers and the reader may be in different zones. --to and --since accept this format.
 func FormatTime(t time.Time) string {
@@ -184,19 +108,33 @@ func WriteVerdict(w io.Writer, r *report.Report) {
 	if r.Evidence != "" {
 		phrase.Fprintf(w, "%s\n", r.Evidence)
 	}
-	var steps []string
-	for i, step := range r.NextSteps {
-		const commandStart = ": 'offset-sidecar "
-		if text, command, found := strings.Cut(step, commandStart); found && strings.HasSuffix(command, "'") {
-			steps = append(steps, fmt.Sprintf("%d. %s:", i+1, text), "     offset-sidecar "+command[:len(command)-1])
-		} else {
-			steps = append(steps, fmt.Sprintf("%d. %s", i+1, step))
-		}
-	}
 	writeSection(w, "Offsets in open transactions", r.Open)
-	writeSection(w, "What to do", steps)
+	writeSection(w, "What to do", stepLines(r))
 	writeSection(w, "Also (add -v for details)", r.Also)
 	writeObservation(w, r)
+}
+
+// stepLines returns the numbered steps for a report's verdict. A command has a line of its own, so that it can be copied.
+func stepLines(r *report.Report) (lines []string) {
+	steps := r.Steps
+	if steps == nil {
+		// A sidecar of 0.8.0 sends only text.
+		for _, text := range r.NextSteps {
+			steps = append(steps, &report.Step{Text: text})
+		}
+	}
+
+	for i, step := range steps {
+		if step.Command == nil {
+			lines = append(lines, fmt.Sprintf("%d. %s", i+1, step.Text))
+			continue
+		}
+		lines = append(lines, fmt.Sprintf("%d. %s:", i+1, step.Text), "     "+step.Command.String())
+		if legend := step.Command.Legend(); legend != "" {
+			lines = append(lines, "   First "+legend+".")
+		}
+	}
+	return lines
 }
 
 func writeObservation(w io.Writer, r *report.Report) {
@@ -285,7 +223,7 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	if !r.Since.IsZero() {
 		state += " since " + FormatTime(r.Since)
 	}
-	status := cmp.Or((&report.GroupSummary{Status: r.Status, Activity: r.Activity}).Trouble(), report.NotKnown)
+	status := cmp.Or(r.Status, report.NotKnown)
 	if !r.StatusSince.IsZero() {
 		status += " since " + FormatTime(r.StatusSince)
 	}

@@ -254,7 +254,7 @@ func TestExplanationDoesNotCallAnImpairedGroupMoving(t *testing.T) {
 		moving bool
 	}{
 		"healthy":    {func(*report.Report) {}, true},
-		"unmirrored": {func(r *report.Report) { r.Denied = true }, true},
+		"unmirrored": {func(r *report.Report) { r.Denied = true }, false},
 		"rejected":   {func(r *report.Report) { r.Refusals = []report.Refusal{rejected} }, false},
 		"conflict":   {func(r *report.Report) { r.Occupied = true }, false},
 		"migrating":  {func(r *report.Report) { r.Home = "adopting" }, false},

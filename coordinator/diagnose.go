@@ -9,7 +9,7 @@ func (l routerLoop) Diagnose(id string, cmd *group.Command) (findStalled func() 
 	return func() []string {
 		r.Decode()
 		r.Events = group.DecodeEvents(events)
-		r.AddStalls(&l.c.lagResults)
+		r.AddStalls(l.c.lagResults.Latest())
 		return r.StalledFor(cmd)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -90,7 +91,7 @@ func withLag(t *testing.T, config lag.Config, test func(m *lagHarness)) {
 		test(m)
 		stop()
 		<-ended
-		if c.metrics.Groups() != nil {
+		if c.lagResults.Latest().Groups != nil {
 			t.Error("group metrics are still exported after the poller stopped")
 		}
 	})
@@ -104,11 +105,11 @@ func (m *lagHarness) commits(offset int64) {
 }
 
 // first waits for the given time and returns the metrics of the group's first partition.
-func (m *lagHarness) first(wait time.Duration) tracing.GroupPartition {
+func (m *lagHarness) first(wait time.Duration) health.GroupPartition {
 	m.t.Helper()
 	time.Sleep(wait)
 	synctest.Wait()
-	groups := m.metrics.Groups()
+	groups := m.lagResults.Latest().Groups
 	if groups == nil || len(groups.Groups) != 1 || len(groups.Groups[0].Topics) != 1 || len(groups.Groups[0].Topics[0].Partitions) != 3 {
 		m.t.Fatalf("%+v", groups)
 	}
@@ -126,7 +127,7 @@ func TestLagInRecordsAndSeconds(t *testing.T) {
 		if p := m.first(time.Minute); p.Offset != 3650 || p.Lag > 12 || math.Abs(p.Seconds-float64(p.Lag)) > 2 {
 			t.Errorf("a minute later: %+v", p)
 		}
-		if p := m.metrics.Groups().Groups[0].Topics[0].Partitions[1]; p.Offset != -1 || p.Lag != -1 {
+		if p := m.lagResults.Latest().Groups.Groups[0].Topics[0].Partitions[1]; p.Offset != -1 || p.Lag != -1 {
 			t.Errorf("a partition without a commit: %+v", p)
 		}
 	})
@@ -162,8 +163,8 @@ func TestTooManyPartitionsExportsOnlySums(t *testing.T) {
 		m.commits(3500)
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		topic := m.metrics.Groups().Groups[0].Topics[0]
-		if topic.Partitions != nil || !topic.LagKnown || topic.Offset != 3500 || m.metrics.Groups().Logs[0].Partitions != nil {
+		topic := m.lagResults.Latest().Groups.Groups[0].Topics[0]
+		if topic.Partitions != nil || !topic.LagKnown || topic.Offset != 3500 || m.lagResults.Latest().Groups.Logs[0].Partitions != nil {
 			t.Errorf("%+v", topic)
 		}
 		if hidden, log := m.metrics.Value(tracing.GroupPartitionsHidden), m.log.String(); hidden != 6 || strings.Count(log, "--metrics-max-partitions") != 1 {
@@ -179,7 +180,7 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 		m.hand.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		asked := m.there.asked.Load()
 		time.Sleep(time.Minute)
-		if m.metrics.Groups() != nil || m.metrics.Value(tracing.GroupCount) != 0 || m.there.asked.Load() != asked {
+		if m.lagResults.Latest().Groups != nil || m.metrics.Value(tracing.GroupCount) != 0 || m.there.asked.Load() != asked {
 			t.Error("an inactive sidecar still exports or polls groups")
 		}
 		m.hand.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
@@ -205,8 +206,8 @@ func TestDeletedTopicIsReportedUntilRecreated(t *testing.T) {
 func TestPollerSleepsUntilThereIsAGroup(t *testing.T) {
 	withLag(t, lag.Config{MaxPartitions: 100}, func(m *lagHarness) {
 		time.Sleep(time.Minute)
-		last := m.metrics.Groups()
-		if time.Sleep(time.Hour); m.metrics.Groups() != last {
+		last := m.lagResults.Latest().Groups
+		if time.Sleep(time.Hour); m.lagResults.Latest().Groups != last {
 			m.t.Error("the poller has scanned again")
 		}
 		m.commits(3500)

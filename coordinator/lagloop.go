@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 const (
@@ -69,14 +70,19 @@ func (l *lagSource) Fetch(ctx context.Context) (failed []string) {
 func (l *lagSource) Each(ctx context.Context, visit func(*group.Overview)) bool {
 	var turn []group.Overview
 	var upstreamGroups []string
+	refusals := l.c.refusals.Recent(time.Now())
+	upstreamConditions := map[string]health.Conditions{}
+	conditionsOf := func(id string) health.Conditions { return report.ConditionsOf(reportLoop{l.c}, refusals, id) }
 	copyGroup := func(state *group.State, id string) {
 		overview, exists := state.Overview(id, l.c.topics)
 		if exists && !l.c.groupOwner(id).IsUpstream() {
 			overview.Unprotected = l.c.ownership.IsUnprotected(id)
 			overview.Departures = state.TakeDepartures(id)
+			setConditions(&overview, conditionsOf(id))
 			turn = append(turn, overview)
 		} else if len(upstreamGroups) <= maxUpstreamGroups && l.commitsUpstream(id) {
 			upstreamGroups = append(upstreamGroups, id)
+			upstreamConditions[id] = conditionsOf(id)
 		}
 	}
 	visitTurn := func() {
@@ -91,9 +97,15 @@ func (l *lagSource) Each(ctx context.Context, visit func(*group.Overview)) bool 
 
 	l.upstreamGroups = upstreamGroups
 	for i := range l.fetched {
+		setConditions(&l.fetched[i], upstreamConditions[l.fetched[i].ID])
 		visit(&l.fetched[i])
 	}
 	return true
+}
+
+func setConditions(overview *group.Overview, c health.Conditions) {
+	overview.IsRefused = c.Refused
+	overview.IsUnmirrored = c.Unmirrored
 }
 
 // commitsUpstream reports whether the upstream cluster owns a group and keeps committed offsets for it, which share

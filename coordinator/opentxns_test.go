@@ -66,7 +66,7 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 			{nil, 0, "the upstream cluster did not return the transactional ids (UNSUPPORTED_VERSION", ""},
 			{txnResponses(since, true, true, "Ongoing"), 0, "transaction copier, open for ", ""},
 			{txnResponses(since, true, false, "Ongoing"), 0, "transaction copier, open for ", ""},
-			{txnResponses(since, true, true, "Ongoing"), 3 * time.Minute, "(timeout 1m0s)", "forceTerminateTransaction --transactionalId 'copier'"},
+			{txnResponses(since, true, true, "Ongoing"), 3 * time.Minute, "(timeout 1m0s)", "forceTerminateTransaction --transactionalId copier"},
 			{txnResponses(since, true, true, "PrepareCommit"), 0, "transaction copier", "check that all brokers are up"},
 			{txnResponses(since, false, true, ""), 0, "a transaction of producer 1 (transactional id unknown), open for 3 minutes", ""},
 			{txnResponses(since, false, true, ""), 14 * time.Minute, "a transaction of producer 1", "abort --topic __consumer_offsets --partition 3 --start-offset 42"},
@@ -173,7 +173,7 @@ func TestReportExplainsUpstreamOwnership(t *testing.T) {
 			{ownership.Adopting, ownership.Transactions, report.ReasonTransactions, "migrating to the sidecars"},
 			{ownership.Upstream, ownership.ShareProtocol, report.ReasonShare, "a share group"},
 			{ownership.Upstream, ownership.StreamsProtocol, report.ReasonStreams, "a streams group"},
-			{ownership.Upstream, ownership.Requested, report.ReasonHandover, "To migrate it to the sidecars, run 'offset-sidecar adopt g --execute'"},
+			{ownership.Upstream, ownership.Requested, report.ReasonHandover, "To migrate it to the sidecars, run 'offset-sidecar adopt --execute g'"},
 		} {
 			w.onLoop(func() {
 				w.applyEffects(time.Now(), 0, putOwner(w.state, "g", ownership.Owner{Phase: c.to, Reason: c.as}))

@@ -70,7 +70,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 
 // stalledMembers returns the ids of a group's members that had stopped at the last lag scan.
 func (c *Coordinator) stalledMembers(id string) (members []string) {
-	for _, stuck := range c.lagResults.Stuck(id, time.Now()) {
+	for _, stuck := range c.lagResults.Latest().Stuck(id, time.Now()) {
 		if !stuck.StoppedAt.IsZero() {
 			members = append(members, stuck.Owner)
 		}

@@ -63,7 +63,7 @@ func (c *Coordinator) serveReport(r *Request) {
 		switch {
 		case one != nil:
 			one.Events = group.DecodeEvents(events)
-			one.Complete(activeCtx, c.upstream, reportLoop{c}, &c.lagResults, c.metrics)
+			one.Complete(activeCtx, c.upstream, reportLoop{c}, c.lagResults.Latest())
 			value = one
 		case all != nil:
 			if !c.fillReportList(activeCtx, all) { // the activation has ended
@@ -126,7 +126,7 @@ func (c *Coordinator) newReportList() *report.List {
 
 // fillReportList adds the groups to all and reports whether it finished. It must not run on the event loop.
 func (c *Coordinator) fillReportList(ctx context.Context, all *report.List) bool {
-	if !all.Fill(ctx, reportLoop{c}, &c.rebalances, &c.refusals, c.metrics) {
+	if !all.Fill(ctx, reportLoop{c}, &c.rebalances, &c.refusals, c.lagResults.Latest().Groups) {
 		return false
 	}
 	all.Upstream = c.OffsetsUpstream()
@@ -153,7 +153,7 @@ func (c *Coordinator) AddRefused(all *report.List) { all.MergeRefusals(&c.refusa
 
 // recordRebalance logs, counts and remembers a finished rebalance, whether or not its records get replicated.
 func (c *Coordinator) recordRebalance(r group.Rebalance) {
-	report.CheckPollTimeoutGuess(&r, c.metrics.Groups())
+	report.CheckPollTimeoutGuess(&r, c.lagResults.Latest().Groups)
 	c.rebalances.Add(r)
 	if r.Outcome != group.Emptied {
 		c.metrics.Add(tracing.Rebalances, 1)

@@ -258,8 +258,8 @@ func TestLagPollerResumesAfterPanic(t *testing.T) {
 		}
 		upstream.panicsOn.Store("")
 		time.Sleep(time.Minute)
-		if f.Metrics.Groups() == nil || !f.Status().Active {
-			f.T.Errorf("group metrics: %v, active: %v", f.Metrics.Groups(), f.Status().Active)
+		if f.Coordinator.lagResults.Latest().Groups == nil || !f.Status().Active {
+			f.T.Errorf("group metrics: %v, active: %v", f.Coordinator.lagResults.Latest().Groups, f.Status().Active)
 		}
 	})
 }

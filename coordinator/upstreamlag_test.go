@@ -38,7 +38,7 @@ func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 		}
 		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		time.Sleep(20 * time.Second)
-		if groups := w.metrics.Groups().Groups; len(groups) != 0 {
+		if groups := w.lagResults.Latest().Groups.Groups; len(groups) != 0 {
 			t.Errorf("the upstream is down, but the metrics have %+v", groups)
 		}
 	})

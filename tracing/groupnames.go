@@ -1,9 +1,12 @@
 package tracing
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // Families lists the tools whose consumer group metric names can be emulated, for existing dashboards and alerts. Our
@@ -17,21 +20,8 @@ const (
 	lagExporter   = "lag_exporter"
 )
 
-// NeedsVerdicts reports whether any of the families exports a [Verdict].
+// NeedsVerdicts reports whether any of the families exports a [health.Verdict].
 func NeedsVerdicts(families []string) bool { return slices.Contains(families, burrow) }
-
-// Verdict is a consumer status as Burrow defines it, with Burrow's numeric values.
-type Verdict uint8
-
-// Verdict values. A group reports VerdictFailing in place of the three verdicts that follow it.
-const (
-	VerdictOK      Verdict = iota + 1
-	VerdictSlow            // lag keeps growing
-	VerdictFailing         // a partition is stopped, stalled or rewound
-	VerdictStopped         // has lag and no longer commits
-	VerdictStalled         // has lag and keeps committing the same offset
-	VerdictRewound         // moved backwards and has not caught up
-)
 
 // level is the granularity of a metric: what each of its samples describes.
 type level uint8
@@ -63,6 +53,7 @@ func clusterName(r *row) string  { return r.cluster }
 func groupName(r *row) string    { return r.group.Name }
 func groupType(r *row) string    { return r.group.Type }
 func groupState(r *row) string   { return r.group.State }
+func statusName(r *row) string   { return r.group.Status.String() }
 func protocol(r *row) string     { return r.group.Protocol }
 func protocolType(r *row) string { return r.group.ProtocolType }
 func node(r *row) int64          { return int64(r.group.Node) }
@@ -73,7 +64,7 @@ func logPartition(r *row) int64  { return int64(r.logPartitionIndex) }
 
 // ownerLabel returns a label function for a field of the member that a partition is assigned to. Like
 // kafka-lag-exporter, it uses "unknown" for unassigned partitions.
-func ownerLabel(field func(*Member) string) func(*row) string {
+func ownerLabel(field func(*health.Member) string) func(*row) string {
 	return func(r *row) string {
 		if r.partition.Owner < 0 {
 			return "unknown"
@@ -146,9 +137,9 @@ var (
 		textLabel("group", groupName),
 		textLabel("topic", topicName),
 		numberLabel("partition", partition),
-		textLabel("member_host", ownerLabel(func(m *Member) string { return m.Host })),
-		textLabel("consumer_id", ownerLabel(func(m *Member) string { return m.ID })),
-		textLabel("client_id", ownerLabel(func(m *Member) string { return m.ClientID })),
+		textLabel("member_host", ownerLabel(func(m *health.Member) string { return m.Host })),
+		textLabel("consumer_id", ownerLabel(func(m *health.Member) string { return m.ID })),
+		textLabel("client_id", ownerLabel(func(m *health.Member) string { return m.ClientID })),
 	}
 )
 
@@ -198,7 +189,7 @@ func assignedOnly(value func(*row) float64) func(*row) float64 {
 }
 
 // reduceTopics folds add over a group's topics whose lag is known. It omits the sample if there are none.
-func reduceTopics(add func(sum float64, t *GroupTopic) float64) func(*row) float64 {
+func reduceTopics(add func(sum float64, t *health.GroupTopic) float64) func(*row) float64 {
 	return func(r *row) float64 {
 		sum, known := 0.0, false
 		for i := range r.group.Topics {
@@ -210,24 +201,32 @@ func reduceTopics(add func(sum float64, t *GroupTopic) float64) func(*row) float
 	}
 }
 
-// statusNumbers are the values of offset_sidecar_group_status. Alert rules compare them with >=, so paused is lowest.
-var statusNumbers = map[string]float64{
-	"paused": 0, "idle": 1, "moving": 2, "behind": 3, "uncommitted": 4, "unread": 5, "stalled": 6,
-}
-
 func groupStatus(r *row) float64 {
-	number, isKnown := statusNumbers[r.group.Status]
-	return valueIf(isKnown, number)
+	number := r.group.StatusNumber()
+	return valueIf(number != health.NoNumber, float64(number))
 }
 
-func addLag(sum float64, t *GroupTopic) float64 { return sum + float64(t.Lag) }
+// statusHelp describes the values of offset_sidecar_group_status.
+func statusHelp() string {
+	names := map[int][]string{}
+	for _, status := range health.Statuses {
+		names[status.Number] = append(names[status.Number], status.Name)
+	}
+	var values []string
+	for number := 0; names[number] != nil; number++ {
+		values = append(values, fmt.Sprintf("%d: %s", number, strings.Join(names[number], " or ")))
+	}
+	return "Status of the group's worst partition. " + strings.Join(values, ", ") + "."
+}
+
+func addLag(sum float64, t *health.GroupTopic) float64 { return sum + float64(t.Lag) }
 
 func partitionVerdict(r *row) float64 {
 	return valueIf(r.partition.Verdict > 0, float64(r.partition.Verdict))
 }
 
 func groupVerdict(r *row) float64 {
-	worst := Verdict(0)
+	worst := health.Verdict(0)
 	for i := range r.group.Topics {
 		worst = max(worst, r.group.Topics[i].Verdict)
 	}
@@ -256,8 +255,9 @@ var groupSeries = []struct {
 	{"", "offset_sidecar_group_type", perGroup, []groupLabel{textLabel("group", groupName), textLabel("type", groupType)}, func(r *row) float64 { return valueIf(r.group.Type != "", 1) },
 		"Always 1. The type label is the group's protocol: classic or consumer."},
 	{"", "offset_sidecar_group_members", perGroup, byGroup, members, "Members of the group."},
-	{"", "offset_sidecar_group_status", perGroup, byGroup, groupStatus,
-		"Status of the group's worst partition. 0: paused, 1: idle (nothing to consume), 2: moving, 3: behind (lag is growing), 4: uncommitted (its member has committed no progress), 5: unread (no consumer), 6: stalled."},
+	{"", "offset_sidecar_group_health", perGroup, []groupLabel{textLabel("group", groupName), textLabel("status", statusName)}, func(r *row) float64 { return valueIf(r.group.Status != health.StatusUnknown, 1) },
+		"Always 1. The status label is the group's status, as 'groups list' shows it."},
+	{"", "offset_sidecar_group_status", perGroup, byGroup, groupStatus, statusHelp()},
 	{"", "offset_sidecar_group_unprotected", perGroup, byGroup, func(r *row) float64 { return valueIf(r.group.Unprotected, 1) },
 		"1 if the group has members but no claim. A consumer that bypasses the sidecars could join the same group upstream."},
 	{"", "offset_sidecar_group_commits_total", perGroup, byGroup, commits, "Offsets committed by the group since this sidecar became active, counted per partition."},
@@ -308,8 +308,8 @@ var groupSeries = []struct {
 	{lagExporter, "kafka_consumergroup_group_offset", perPartition, lagPartition, assignedOnly(offset), "Committed offset of the consumer group."},
 	{lagExporter, "kafka_consumergroup_group_lag", perPartition, lagPartition, assignedOnly(lag), "Lag of the consumer group."},
 	{lagExporter, "kafka_consumergroup_group_lag_seconds", perPartition, lagPartition, assignedOnly(lagSeconds), "Lag of the consumer group in seconds."},
-	{lagExporter, "kafka_consumergroup_group_max_lag", perGroup, lagGroup, reduceTopics(func(limit float64, t *GroupTopic) float64 { return max(limit, float64(t.LagMax)) }), "Maximum lag across the consumer group's partitions."},
-	{lagExporter, "kafka_consumergroup_group_max_lag_seconds", perGroup, lagGroup, reduceTopics(func(limit float64, t *GroupTopic) float64 { return max(limit, t.SecondsMax) }), "Maximum lag across the consumer group's partitions, in seconds."},
+	{lagExporter, "kafka_consumergroup_group_max_lag", perGroup, lagGroup, reduceTopics(func(limit float64, t *health.GroupTopic) float64 { return max(limit, float64(t.LagMax)) }), "Maximum lag across the consumer group's partitions."},
+	{lagExporter, "kafka_consumergroup_group_max_lag_seconds", perGroup, lagGroup, reduceTopics(func(limit float64, t *health.GroupTopic) float64 { return max(limit, t.SecondsMax) }), "Maximum lag across the consumer group's partitions, in seconds."},
 	{lagExporter, "kafka_consumergroup_group_sum_lag", perGroup, lagGroup, reduceTopics(addLag), "Sum of the consumer group's lag."},
 	{lagExporter, "kafka_consumergroup_group_topic_sum_lag", perTopic, lagTopic, lagSum, "Sum of the consumer group's lag in the topic."},
 	{lagExporter, "kafka_partition_latest_offset", perLogPartition, lagLog, logEnd, "Log end offset of the partition."},

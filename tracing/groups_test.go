@@ -11,30 +11,36 @@ import (
 	"testing"
 	"time"
 	"unicode/utf8"
+
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
+
+func export(to interface{ ExportGroups(func() *health.Groups) }, groups *health.Groups) {
+	to.ExportGroups(func() *health.Groups { return groups })
+}
 
 // twoGroups returns two groups. The first lags by 60 records in one partition, is caught up in the second, and has no
 // commit in the third. The second is empty, and its topic does not exist upstream.
-func twoGroups() *Groups {
+func twoGroups() *health.Groups {
 	nan := math.NaN()
-	return &Groups{
+	return &health.Groups{
 		Took: 12 * time.Millisecond,
-		Groups: []Group{
-			{Name: `a"b` + "\xff", State: "Empty", Node: 2, Topics: []GroupTopic{{
-				Name: "gone", Committed: 1, Offset: 5, Partitions: []GroupPartition{{Owner: -1, Offset: 5, Lag: -1, Seconds: nan}},
+		Groups: []health.Group{
+			{Name: `a"b` + "\xff", State: "Empty", Node: 2, Topics: []health.GroupTopic{{
+				Name: "gone", Committed: 1, Offset: 5, Partitions: []health.GroupPartition{{Owner: -1, Offset: 5, Lag: -1, Seconds: nan}},
 			}}},
-			{Name: "shop", State: "Stable", ProtocolType: "consumer", Protocol: "range", Members: 2, Commits: 9, Node: 1, Idle: 1, Status: "stalled",
-				Owners: []Member{{"c1-7f", "c1", "/10.0.0.7"}, {"c2-80", "c2", "/10.0.0.8"}},
-				Topics: []GroupTopic{{
-					Name: "orders", Committed: 2, Offset: 47, LagKnown: true, Lag: 60, LagMax: 60, SecondsMax: 12.5, Members: 1, Assigned: 2, Verdict: VerdictFailing,
-					Partitions: []GroupPartition{
-						{Partition: 0, Owner: 0, Offset: 40, Lag: 60, Seconds: 12.5, Verdict: VerdictStopped},
-						{Partition: 1, Owner: -1, Offset: 7, Lag: 0, Seconds: 0, Verdict: VerdictOK},
+			{Name: "shop", State: "Stable", ProtocolType: "consumer", Protocol: "range", Members: 2, Commits: 9, Node: 1, Idle: 1, Status: health.StatusRefused, Progress: health.StatusStalled,
+				Owners: []health.Member{{"c1-7f", "c1", "/10.0.0.7"}, {"c2-80", "c2", "/10.0.0.8"}},
+				Topics: []health.GroupTopic{{
+					Name: "orders", Committed: 2, Offset: 47, LagKnown: true, Lag: 60, LagMax: 60, SecondsMax: 12.5, Members: 1, Assigned: 2, Verdict: health.VerdictFailing,
+					Partitions: []health.GroupPartition{
+						{Partition: 0, Owner: 0, Offset: 40, Lag: 60, Seconds: 12.5, Verdict: health.VerdictStopped},
+						{Partition: 1, Owner: -1, Offset: 7, Lag: 0, Seconds: 0, Verdict: health.VerdictOK},
 						{Partition: 2, Owner: 0, Offset: -1, Lag: -1, Seconds: nan},
 					},
 				}}},
 		},
-		Logs: []TopicLog{{Name: "orders", Count: 3, Partitions: []PartitionLog{{10, 100}, {0, 7}, {-1, -1}}}},
+		Logs: []health.TopicLog{{Name: "orders", Count: 3, Partitions: []health.PartitionLog{{10, 100}, {0, 7}, {-1, -1}}}},
 	}
 }
 
@@ -45,6 +51,7 @@ offset_sidecar_group_state{group="a\"b�ff",state="Empty"} 1
 offset_sidecar_group_state{group="shop",state="Stable"} 1
 offset_sidecar_group_members{group="a\"b�ff"} 0
 offset_sidecar_group_members{group="shop"} 2
+offset_sidecar_group_health{group="shop",status="refused"} 1
 offset_sidecar_group_status{group="shop"} 6
 offset_sidecar_group_commits_total{group="a\"b�ff"} 0
 offset_sidecar_group_commits_total{group="shop"} 9
@@ -153,13 +160,13 @@ func TestFamiliesMatchEmulatedTools(t *testing.T) {
 		t.Errorf("%d families are checked", len(familyLines))
 	}
 	var own, text bytes.Buffer
-	if err := twoGroups().write(&own, "prod", nil); err != nil {
+	if err := writeGroups(&own, twoGroups(), "prod", nil); err != nil {
 		t.Fatal(err)
 	}
 	always := lines(own.String())
 	for family, want := range familyLines {
 		text.Reset()
-		if err := twoGroups().write(&text, "prod", []string{family}); err != nil {
+		if err := writeGroups(&text, twoGroups(), "prod", []string{family}); err != nil {
 			t.Fatal(err)
 		}
 		got := lines(text.String())
@@ -174,12 +181,12 @@ func TestFamiliesMatchEmulatedTools(t *testing.T) {
 
 // Group ids are arbitrary bytes and may be empty. Two samples with identical labels would fail the whole scrape.
 func TestDistinctGroupIDsGetDistinctSeries(t *testing.T) {
-	g := &Groups{}
+	g := &health.Groups{}
 	for _, name := range []string{"", "a", "a\xfe", "a\xff", "a\xff\xfe", "a\uFFFD", "a\uFFFDff", "ä"} {
-		g.Groups = append(g.Groups, Group{Name: name, Members: 1})
+		g.Groups = append(g.Groups, health.Group{Name: name, Members: 1})
 	}
 	var text bytes.Buffer
-	if err := g.write(&text, "prod", nil); err != nil {
+	if err := writeGroups(&text, g, "prod", nil); err != nil {
 		t.Fatal(err)
 	}
 	seen := map[string]bool{}
@@ -213,7 +220,7 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer telemetry.Close()
-	m.PublishGroups(twoGroups())
+	export(m, twoGroups())
 	scrape := func() string {
 		r := httptest.NewRequest("GET", "/metrics", nil)
 		r.Header.Set(
@@ -255,10 +262,10 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 
 // BenchmarkScrape scrapes 10,000 groups with one partition each.
 func BenchmarkScrape(b *testing.B) {
-	g := &Groups{Logs: twoGroups().Logs}
+	g := &health.Groups{Logs: twoGroups().Logs}
 	for range 10000 {
-		g.Groups = append(g.Groups, Group{Name: "application-of-a-team-1234", State: "Stable", Members: 1, Topics: []GroupTopic{{
-			Name: "orders", Committed: 1, Offset: 123456, LagKnown: true, Lag: 123, SecondsMax: 1.234, Partitions: []GroupPartition{{Offset: 123456, Lag: 123, Seconds: 1.234}},
+		g.Groups = append(g.Groups, health.Group{Name: "application-of-a-team-1234", State: "Stable", Members: 1, Topics: []health.GroupTopic{{
+			Name: "orders", Committed: 1, Offset: 123456, LagKnown: true, Lag: 123, SecondsMax: 1.234, Partitions: []health.GroupPartition{{Offset: 123456, Lag: 123, Seconds: 1.234}},
 		}}})
 	}
 	for name, out := range map[string]func() io.Writer{
@@ -268,20 +275,10 @@ func BenchmarkScrape(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if err := g.write(out(), "prod", []string{kafkaExporter}); err != nil {
+				if err := writeGroups(out(), g, "prod", []string{kafkaExporter}); err != nil {
 					b.Fatal(err)
 				}
 			}
 		})
-	}
-}
-
-func TestStatusNumbersAreStable(t *testing.T) {
-	for name, want := range map[string]float64{
-		"paused": 0, "idle": 1, "moving": 2, "behind": 3, "uncommitted": 4, "unread": 5, "stalled": 6,
-	} {
-		if got := groupStatus(&row{group: &Group{Status: name}}); got != want {
-			t.Errorf("%s is %v, want %v", name, got, want)
-		}
 	}
 }

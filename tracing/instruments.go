@@ -80,11 +80,11 @@ func (t *Telemetry) addGroups(m *meter, counters metricdata.Temporality) {
 			continue
 		}
 		read := func(emit emitFunc) {
-			groups := t.metrics.Groups()
-			if groups == nil || t.metrics.Value(Active) == 0 {
+			groups := t.metrics.latestGroups()
+			if groups == nil {
 				return
 			}
-			groups.visitRows(s.level, t.config.Cluster, func(r *row) {
+			visitRows(groups, s.level, t.config.Cluster, func(r *row) {
 				if value := s.value(r); !math.IsNaN(value) {
 					emit(value, r.attributes(s.labels)...)
 				}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // apiKeys is the number of API keys that have their own counter. All other keys share one.
@@ -28,7 +30,7 @@ type Metrics struct {
 	protocolErrors [protocolErrorCount]atomic.Int64
 	peerRejections [peerRejectionCount]atomic.Int64
 	refusals       [len(refusalLabels)]atomic.Int64
-	groups         atomic.Pointer[Groups]
+	groups         atomic.Pointer[func() *health.Groups]
 	histograms     atomic.Pointer[histograms] // nil until a Telemetry exports them
 }
 

@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/health"
 	metricspb "go.opentelemetry.io/proto/otlp/metrics/v1"
 	"google.golang.org/protobuf/proto"
 )
@@ -105,10 +106,10 @@ func byName(messages ...*metricspb.ResourceMetrics) map[string]*metricspb.Metric
 	return all
 }
 
-func manyGroups(n int) *Groups {
-	g := new(Groups)
+func manyGroups(n int) *health.Groups {
+	g := new(health.Groups)
 	for i := range n {
-		g.Groups = append(g.Groups, Group{Name: fmt.Sprint("group-", i)})
+		g.Groups = append(g.Groups, health.Group{Name: fmt.Sprint("group-", i)})
 	}
 	return g
 }
@@ -131,7 +132,7 @@ func TestPushedMetricsUseOTLPFormat(t *testing.T) {
 	runPush(t, func(t *testing.T, p *pushTest) {
 		p.Add(Commits, 7)
 		p.ObserveLatency(8, 2*time.Millisecond)
-		p.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
+		export(p, &health.Groups{Groups: []health.Group{{Name: "orders", Members: 3}}})
 		of := p.next()[0]
 		res := map[string]string{}
 		for _, a := range of.Resource.Attributes {
@@ -164,7 +165,7 @@ func TestPushedMetricsUseOTLPFormat(t *testing.T) {
 // A collector may reject one message for its size or for a bad value. Later messages are still sent.
 func TestRejectedMessageIsLoggedOnceAndDoesNotBlockOthers(t *testing.T) {
 	runPush(t, func(t *testing.T, p *pushTest) {
-		p.PublishGroups(manyGroups(maxPointsPerExport / 2))
+		export(p, manyGroups(maxPointsPerExport/2))
 		p.reject.Store("offset_sidecar_group_state")
 		for range 3 {
 			if byName(p.next()...)["kafka.consumer_group.members"] == nil {
@@ -233,7 +234,7 @@ func TestTemporalityFollowsPreference(t *testing.T) {
 	} {
 		runPush(t, func(t *testing.T, p *pushTest) {
 			p.ObserveLatency(8, time.Second)
-			p.PublishGroups(manyGroups(1))
+			export(p, manyGroups(1))
 			all := byName(p.next()...)
 			if got := [3]bool{
 				all[nameLatency].GetHistogram().AggregationTemporality == delta,
@@ -251,7 +252,7 @@ func TestDeltasAddUpAcrossCounterResets(t *testing.T) {
 		sum, activations := 0.0, []int64{1, 1, 1, 1, 2, 2}
 		for round, commits := range []uint32{3, 9, 1, 2, 4, 5} { // the group is recreated before the third push
 			p.Set(Activations, activations[round])
-			p.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Commits: commits}}})
+			export(p, &health.Groups{Groups: []health.Group{{Name: "orders", Commits: commits}}})
 			for _, point := range byName(p.next()...)["offset_sidecar_group_commits_total"].GetSum().GetDataPoints() {
 				sum += point.GetAsDouble()
 			}
@@ -265,7 +266,7 @@ func TestDeltasAddUpAcrossCounterResets(t *testing.T) {
 func TestCumulativeCounterHasNoGapAtReset(t *testing.T) {
 	runPush(t, func(t *testing.T, p *pushTest) {
 		for _, commits := range []uint32{9, 1} {
-			p.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Commits: commits}}})
+			export(p, &health.Groups{Groups: []health.Group{{Name: "orders", Commits: commits}}})
 			points := byName(p.next()...)["offset_sidecar_group_commits_total"].GetSum().GetDataPoints()
 			if len(points) != 1 || points[0].GetAsDouble() != float64(commits) {
 				t.Errorf("got %v, want %d", points, commits)
@@ -278,7 +279,7 @@ func TestCumulativeCounterHasNoGapAtReset(t *testing.T) {
 func TestMetricsOfManyGroupsAreSentInParts(t *testing.T) {
 	runPush(t, func(t *testing.T, p *pushTest) {
 		for _, groups := range []int{2*maxPointsPerExport + 1, 1, 0} {
-			p.PublishGroups(manyGroups(groups))
+			export(p, manyGroups(groups))
 			members, commits := 0, 0
 			for _, message := range p.next() {
 				all := byName(message)

@@ -81,9 +81,9 @@ func (t *Telemetry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	plain := r.Clone(r.Context())
 	plain.Header = http.Header{} // force uncompressed text, so that group metrics can be appended
 	t.handler.ServeHTTP(bodyWriter{w, out}, plain)
-	if t.metrics.Value(Active) != 0 {
-		_ = t.metrics.Groups().write(out, t.config.Cluster, t.config.Families) // fails only if the scraper disconnected
-	}
+
+	// This fails only if the scraper has disconnected.
+	_ = writeGroups(out, t.metrics.latestGroups(), t.config.Cluster, t.config.Families)
 }
 
 // bodyWriter is an http.ResponseWriter that redirects the body to another writer.

@@ -2,10 +2,6 @@
 import { el } from '/dashboard/dom.js'
 import { capitalize } from '/dashboard/format.js'
 
-// Advice has commands in single quotes. Their arguments may be quoted too, as $'a\x0ab' or 'it'\''s'.
-const argument = /\$'(?:\\.|[^'\\])*'|'[^']*'(?:\\''[^']*')*|[^ ']+/
-const quotedCommand = new RegExp(`'(offset-sidecar(?: (?:${argument.source}))+)'`)
-
 export const shellQuote = word => /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 
 const spaced = nodes => nodes.flatMap((node, i) => i ? [' ', node] : [node])
@@ -16,9 +12,10 @@ export const command = text => el('div', { className: 'command' },
   el('code', {}, ...spaced(text.split(/(?<! --[\w-]+) | (?=--)/).map(words))),
   el('button', { type: 'button', onclick: copy }, 'Copy'))
 
-// withCommands renders a piece of advice, with each command on a line of its own.
-export const withCommands = advice => capitalize(advice).split(quotedCommand)
-  .map((part, i) => i % 2 ? command(part) : part.replace(/^[.,;:] ?/, ''))
+// step renders a piece of advice: its text, its command if it has one, and what to fill in there.
+export const step = s => !s.command ? [capitalize(s.text)] : [capitalize(s.text) + ':', command(s.command_line),
+  ...(s.command.placeholders ?? []).map(p =>
+    el('div', { className: 'muted' }, 'Replace ', el('code', {}, p.name), ` with ${p.meaning}.`))]
 
 async function copy({ target: button }) {
   const code = button.previousSibling

@@ -1,8 +1,7 @@
 // Recent events: rebalances and rejected requests. Repeated ones collapse into one item.
 import { el } from '/dashboard/dom.js'
-import { withCommands } from '/dashboard/command.js'
 import { groupLink } from '/dashboard/groups.js'
-import { count, duration, sum, time } from '/dashboard/format.js'
+import { capitalize, count, duration, sum, time } from '/dashboard/format.js'
 
 const maxItems = 5 // further ones are folded away
 
@@ -48,7 +47,7 @@ function rejectionItem(repeats, withGroup) {
     el('div', {},
       el('b', {}, r.client_id || 'A client'), r.pod ? ` in pod ${r.pod}` : r.host ? ` at ${r.host}` : '',
       ` tried ${r.asked}: ${r.why} (${r.error})`),
-    r.way_out ? el('div', { className: 'hint' }, ...withCommands(r.way_out)) : '')
+    r.way_out ? el('div', { className: 'hint' }, capitalize(r.way_out)) : '')
 }
 
 // rejectionItems renders an item per group, request and error. withGroup adds a link to each item's group.

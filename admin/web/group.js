@@ -1,6 +1,6 @@
 // The lower part of a group's page: partitions, members, recent events and the full explanation.
 import { el } from '/dashboard/dom.js'
-import { withCommands } from '/dashboard/command.js'
+import { step } from '/dashboard/command.js'
 import { rebalanceItems, rejectionItems } from '/dashboard/events.js'
 import { barWidth, count, duration, number, sum, time } from '/dashboard/format.js'
 import { recordsButton, recordsPanel } from '/dashboard/records.js'
@@ -41,14 +41,13 @@ export function groupSections(g, render) {
   if (g.home !== 'upstream') {
     out.push(...section('Recent rebalances', el('ol', { className: 'timeline card' }, ...rebalanceItems(g.rebalances))))
   }
-  const advice = (g.advice ?? []).filter(line => !g.next_steps?.includes(line))
-  const explanation = [g.summary, g.status_why, ...advice].filter(Boolean)
+  const explanation = [...[g.summary, g.status_why].filter(Boolean).map(text => ({ text })), ...g.other_steps ?? []]
   return [
     el('div', {}, ...out),
     fold('Members', 'list members', g.notes?.map((note, i) => el('li', {}, swatch(i), el('span', {}, note)))),
     fold('Offsets in open transactions', 'list', listItems(g.open_transactions)),
     fold('Committing clients', 'list', listItems(g.committers)),
-    fold('Full explanation', 'list', explanation.map(line => el('li', {}, ...withCommands(line)))),
+    fold('Full explanation', 'list', explanation.map(s => el('li', {}, ...step(s)))),
   ]
 }
 

@@ -2,7 +2,7 @@
 import { $, el, setChildren, setText } from '/dashboard/dom.js'
 import { command } from '/dashboard/command.js'
 import { duration, number, rate, sum, time } from '/dashboard/format.js'
-import { badge, causeOf, hasBacklog, label, rank, statuses, statusOf, totalLag } from '/dashboard/status.js'
+import { badge, causeOf, hasBacklog, label, meaningOf, rank, statuses, totalLag } from '/dashboard/status.js'
 import { sparkline } from '/dashboard/trend.js'
 
 const pageSize = 25
@@ -51,11 +51,11 @@ function updateRow(g) {
   if (!rows.has(g.group)) rows.set(g.group, el('tr', { role: 'row' }))
   const row = rows.get(g.group), cause = causeOf(g)
   const cell = (className, ...children) => el('td', { className, role: 'cell' }, ...children)
-  const since = g.status_since && !['refused', 'unmirrored'].includes(statusOf(g)) ? time(g.status_since, true) : ''
-  row.className = statusOf(g) ?? ''
+  const since = g.status_since ? time(g.status_since, true) : ''
+  row.className = g.status ?? ''
   setChildren(row, [
     el('th', { scope: 'row', role: 'rowheader' }, groupLink(g.group), el('small', {}, ownerText(g))),
-    cell('health', badge(statusOf(g))),
+    cell('health', badge(g.status)),
     cell('cause', cause && el('div', { title: cause }, cause, ' ', el('small', {}, since))),
     cell('trend', sparkline(g.activity)),
     cell('num total', totalLag(g.lag, g.activity?.uncommitted?.partitions)),
@@ -69,14 +69,14 @@ function updateRow(g) {
 
 // filterAndSort returns the groups to list. Ties stay in name order, so rows do not move needlessly.
 function filterAndSort(all, query) {
-  const matches = all.filter(g => (statusFilter == null || rank(statusOf(g)) === statusFilter) &&
+  const matches = all.filter(g => (statusFilter == null || rank(g.status) === statusFilter) &&
     (!query || [g.group, g.state, ownerOf(g)].some(text => text.toLowerCase().includes(query))))
   if (sortKey === 'group') return descending ? matches.reverse() : matches
   if (sortKey === 'status') {
     const buckets = statuses.map(() => [])
     const healthy = rank('moving'), backlogs = []
     for (const g of matches) {
-      const severity = rank(statusOf(g))
+      const severity = rank(g.status)
       if (severity >= healthy && hasBacklog(g)) backlogs.push(g)
       else buckets[severity].push(g)
     }
@@ -97,7 +97,7 @@ function filterButton(i, n) {
     rowLimit = pageSize
     render()
   }
-  const props = { type: 'button', className: 'status ' + (name || 'unknown'), title: statuses[i].help }
+  const props = { type: 'button', className: 'status ' + (name || 'unknown'), title: meaningOf(statuses[i]) }
   return el('button', { ...props, ariaPressed: statusFilter === i, onclick }, `${number(n)} ${label(name)}`)
 }
 
@@ -115,7 +115,7 @@ function render() {
   if (!groups) return
   const all = groups.groups ?? [], query = $('filter').value.trim().toLowerCase(), total = all.length + groups.more
   const counts = statuses.map(s => groups.counts?.[s.name] ?? 0) // present in a preview, which has only some groups
-  if (!groups.counts) for (const g of all) counts[rank(statusOf(g))]++
+  if (!groups.counts) for (const g of all) counts[rank(g.status)]++
   const note = groups.measuring ? '; statuses are being measured again' : ''
   setText($('headline'), headline(counts, total, all.filter(hasBacklog).length) + note)
   $('headline').className = overview.upstream.error ? 'stalled' : statuses.find((_, i) => counts[i])?.name ?? ''

@@ -1,7 +1,7 @@
 // The header: the health of the sidecars, the upstream cluster and mirroring, and its expandable details.
 import { $, el, setChildren, setText } from '/dashboard/dom.js'
-import { withCommands } from '/dashboard/command.js'
-import { count, number } from '/dashboard/format.js'
+import { command } from '/dashboard/command.js'
+import { capitalize, count, number } from '/dashboard/format.js'
 
 const maxCards = 12
 
@@ -61,12 +61,13 @@ export function showSidecars(overview, list) {
   $('state').className = levels.find(level => checks.some(check => check[0] === level))
   setChildren($('summary'), checks.map(([className, text]) => el('span', { className }, text)))
   const problem = upstream.error || upstream.warning
-  setChildren($('upstream'), problem ? withCommands(`${problem}. To diagnose it, run 'offset-sidecar doctor'`) : [])
+  setChildren($('upstream'),
+    problem ? [`${capitalize(problem)}. To diagnose it, run`, command('offset-sidecar doctor')] : [])
   setChildren($('cluster-details'), [
     `Sidecars: ${overview.summary}`,
     `Upstream cluster: ${count(upstream.brokers.length, 'broker')}, at ${upstream.seeds.join(', ')}`,
     `Offsets: ${offsets}`,
-  ].map(line => el('li', {}, ...withCommands(line))))
+  ].map(line => el('li', {}, line)))
   const cards = members.slice(0, maxCards).map(m => sidecarCard(m, overview.version)), more = members.length - maxCards
   if (more > 0) cards.push(el('li', {}, el('a', { href: '/members' }, count(more, 'more sidecar'))))
   setChildren($('sidecars'), cards)

@@ -1,22 +1,21 @@
 // The top of a group's page: the verdict, the next steps and the key numbers.
 import { el } from '/dashboard/dom.js'
-import { withCommands } from '/dashboard/command.js'
+import { step } from '/dashboard/command.js'
 import { duration, number, rate, sum, time } from '/dashboard/format.js'
 import { pauseNotes } from '/dashboard/markers.js'
-import { badge, statusOf, totalLag } from '/dashboard/status.js'
+import { badge, totalLag } from '/dashboard/status.js'
 
 // groupStatus renders a report's status and how long it has lasted.
 export function groupStatus(g) {
-  const status = statusOf({ activity: g.activity, status: g.status_outdated ? '' : g.status })
-  return status || !g.status_outdated ? [badge(status), ' ', g.status_since && time(g.status_since, true)] : []
+  return g.status_outdated ? [] : [badge(g.status), ' ', g.status_since && time(g.status_since, true)]
 }
 
-export const verdict = g => [el('p', { className: 'verdict' }, g.verdict || g.summary), el('p', {}, g.evidence),
+export const verdict = g => [el('p', { className: 'verdict' }, g.verdict), el('p', {}, g.evidence),
   ...pauseNotes(g).map(note => el('p', { className: 'pause-note' }, note))]
 
 // nextSteps renders what to do. On a narrow screen only the first step is expanded, to leave space for the chart.
 export function nextSteps(g) {
-  const [first, ...rest] = ((g.verdict ? g.next_steps : g.advice) ?? []).map(s => el('li', {}, ...withCommands(s)))
+  const [first, ...rest] = (g.steps ?? []).map(s => el('li', {}, ...step(s)))
   if (!first) return []
   const later = el('details', { open: matchMedia('(min-width: 64rem)').matches },
     el('summary', {}, 'After that'), el('ol', { start: 2 }, ...rest))

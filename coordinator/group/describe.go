@@ -156,7 +156,7 @@ type OffsetDescription struct {
 	// markers follow the committed offset. Without a committed offset, it means that no record has arrived since the
 	// first poll, if the log still ends there.
 	NothingUntil int64 `json:"nothing_until,omitempty"`
-	// Status is the group's progress in this partition (a diagnosis.Status), or empty if not known yet. StatusSince is
+	// Status is the group's progress in this partition (a health.Status), or empty if not known yet. StatusSince is
 	// set if the status is worse than moving.
 	Status      string    `json:"status"`
 	StatusSince time.Time `json:"status_since,omitzero"`

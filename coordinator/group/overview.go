@@ -14,6 +14,7 @@ type Overview struct {
 	Commits                       uint32 // offsets committed since activation
 	Unprotected                   bool   // it lacks its upstream claim; set by the caller
 	IsUpstream                    bool   // the upstream cluster owns it; set by the caller
+	IsRefused, IsUnmirrored       bool   // see health.Conditions; set by the caller
 	ChangedAt                     int64  // Unix milliseconds of the last change of state; unknown unless positive
 	Pauses                        Pauses
 	Seeks                         []Seek // sorted by partition

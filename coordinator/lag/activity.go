@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // Limits on the recent activity of a group. It takes under 1 KiB, and is kept for at most MaxReportedGroups groups.
@@ -28,9 +28,9 @@ type activity struct {
 	scannedAt time.Time
 	trend     []int64
 	losses    []int64
-	totals    []totals       // of consecutive scans that can be compared, oldest first
-	rates     *tracing.Rates // nil if unknown
-	movedAt   time.Time      // when the offsets last advanced without members
+	totals    []totals      // of consecutive scans that can be compared, oldest first
+	rates     *health.Rates // nil if unknown
+	movedAt   time.Time     // when the offsets last advanced without members
 }
 
 // totals sums a group's committed offsets, and the end offsets of its partitions, in one scan.
@@ -44,7 +44,7 @@ type totals struct {
 }
 
 // recordActivity adds this scan to a group's activity and returns the result, or nil if there is nothing to report.
-func (e *evaluator) recordActivity(metrics *tracing.Group) *activity {
+func (e *evaluator) recordActivity(metrics *health.Group) *activity {
 	lag, isKnown := metrics.Lag()
 	if !isKnown {
 		return nil
@@ -77,8 +77,8 @@ func (a *activity) pace() diagnosis.Direction {
 }
 
 // summarize returns the activity of a group that has been judged.
-func (e *evaluator) summarize(a *activity, metrics *tracing.Group, tracked []partitionProgress) *tracing.GroupActivity {
-	summary := &tracing.GroupActivity{
+func (e *evaluator) summarize(a *activity, metrics *health.Group, tracked []partitionProgress) *health.Activity {
+	summary := &health.Activity{
 		LagTrend:    a.trend,
 		Rates:       a.rates,
 		Losses:      a.losses,
@@ -88,7 +88,7 @@ func (e *evaluator) summarize(a *activity, metrics *tracing.Group, tracked []par
 	}
 
 	isGaining := a.rates != nil && a.rates.Consumed > a.rates.Produced
-	if summary.Backlog && metrics.Status == diagnosis.StatusMoving.String() && isGaining {
+	if summary.Backlog && metrics.Progress == health.StatusMoving && isGaining {
 		left := a.trend[len(a.trend)-1] + summary.Uncommitted.Records
 		summary.CatchUpSeconds = math.Ceil(float64(left) / (a.rates.Consumed - a.rates.Produced))
 	}
@@ -96,7 +96,7 @@ func (e *evaluator) summarize(a *activity, metrics *tracing.Group, tracked []par
 }
 
 // countUncommitted counts the partitions without an offset. They may be many, so it subtracts those that have one.
-func (e *evaluator) countUncommitted(metrics *tracing.Group) (count tracing.Uncommitted) {
+func (e *evaluator) countUncommitted(metrics *health.Group) (count health.Uncommitted) {
 	for i := range metrics.Topics {
 		stored := e.stored[metrics.Topics[i].Name]
 		count.Partitions += stored.Partitions
@@ -211,25 +211,25 @@ func (a *activity) addTotals(next totals, now time.Time) {
 }
 
 // ratesBetween returns the average rates, or nil if they are unknown.
-func ratesBetween(first, last totals) *tracing.Rates {
+func ratesBetween(first, last totals) *health.Rates {
 	seconds := float64(last.At-first.At) / 1000
 	if last.partitions == 0 || seconds < 1 {
 		return nil
 	}
 	perSecond := func(n int64) float64 { return math.Round(float64(n)/seconds*100) / 100 }
-	return &tracing.Rates{Consumed: perSecond(last.Offset - first.Offset), Produced: perSecond(last.End - first.End)}
+	return &health.Rates{Consumed: perSecond(last.Offset - first.Offset), Produced: perSecond(last.End - first.End)}
 }
 
 // findBlocked summarizes the partitions in a crash loop, or else those that are stalled or soon will be. It returns nil
 // for none.
-func findBlocked(partitions []partitionProgress, now diagnosis.Time) *tracing.Blocked {
-	var crashing, stalled *tracing.Blocked
+func findBlocked(partitions []partitionProgress, now diagnosis.Time) *health.Blocked {
+	var crashing, stalled *health.Blocked
 	for i := range partitions {
 		p := &partitions[i]
 		if p.hasOffset() && p.Trouble.CrashedRecently(now) {
 			crashing = addBlocked(crashing, p)
 			crashing.CrashLoop = true
-		} else if p.verdict.IsOverdue() || p.verdict.Status == diagnosis.StatusStalled {
+		} else if p.verdict.IsOverdue() || p.verdict.Status == health.StatusStalled {
 			stalled = addBlocked(stalled, p)
 		}
 	}
@@ -237,9 +237,9 @@ func findBlocked(partitions []partitionProgress, now diagnosis.Time) *tracing.Bl
 }
 
 // addBlocked counts a partition in a summary, which it creates if that is nil.
-func addBlocked(blocked *tracing.Blocked, p *partitionProgress) *tracing.Blocked {
+func addBlocked(blocked *health.Blocked, p *partitionProgress) *health.Blocked {
 	if blocked == nil {
-		blocked = &tracing.Blocked{Topic: p.topic, Partition: p.partition}
+		blocked = &health.Blocked{Topic: p.topic, Partition: p.partition}
 	}
 	blocked.Partitions++
 	return blocked

@@ -7,10 +7,10 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
-func (w *scanHarness) shownActivity() *tracing.GroupActivity { return w.shown.Groups[0].Activity }
+func (w *scanHarness) shownActivity() *health.Activity { return w.shown.Groups[0].Activity }
 
 func TestRatesIgnoreJumps(t *testing.T) {
 	for name, jump := range map[string]func(*scanHarness, *group.Overview){
@@ -49,7 +49,7 @@ func TestRatesIgnoreJumps(t *testing.T) {
 			o.Offsets[0].Offset += 25
 			w.poll(o)
 			got, unknown := w.shownActivity().Rates, i == 0 || i == 10
-			if unknown != (got == nil) || got != nil && *got != (tracing.Rates{Consumed: 2.5, Produced: 10}) {
+			if unknown != (got == nil) || got != nil && *got != (health.Rates{Consumed: 2.5, Produced: 10}) {
 				t.Errorf("%s, scan %d: %+v", name, i, got)
 			}
 		}
@@ -77,7 +77,7 @@ func TestActivityCoversOnlyRecentScans(t *testing.T) {
 func TestCrashLoopIsReportedOnlyWhileItLasts(t *testing.T) {
 	for _, fixed := range []bool{true, false} {
 		w, o := newScanHarness(2, Config{}), consumers(2, 0, 50)
-		scan := func() *tracing.GroupActivity {
+		scan := func() *health.Activity {
 			w.ends[1] += 100
 			w.poll(o)
 			return w.shownActivity()
@@ -85,7 +85,7 @@ func TestCrashLoopIsReportedOnlyWhileItLasts(t *testing.T) {
 		for range 15 {
 			scan()
 		}
-		stalled := tracing.Blocked{Partitions: 1, Topic: "t", Partition: 1}
+		stalled := health.Blocked{Partitions: 1, Topic: "t", Partition: 1}
 		for i := 1; i < 300; i++ { // the consumer restarts in place
 			o.Members[1].ID = fmt.Sprint("restart-", i)
 			a, want := scan(), stalled

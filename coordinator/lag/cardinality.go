@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -122,4 +123,4 @@ func (s *scan) truncate() {
 	s.groups.Groups = slices.Delete(all, min(len(all), MaxReportedGroups), len(all))
 }
 
-func compareNames(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) }
+func compareNames(a, b health.Group) int { return strings.Compare(a.Name, b.Name) }

@@ -237,7 +237,7 @@ var consumerCases = map[string]struct {
 		} else if a.now%14 == 0 {
 			a.restart()
 		}
-	}, "10 ?", 0, "lost 21 members, and has never committed"},
+	}, "10 ?, 50 crashing", 0, "lost 21 members, and has never committed"},
 	"is restarted often, beside a quiet partition without an offset": {func(a *app) {
 		if a.now == 1 {
 			a.write(1, 5)
@@ -321,7 +321,7 @@ var consumerCases = map[string]struct {
 		if a.now > 19 && a.now%14 == 7 {
 			a.visit(0)
 		}
-	}, "10 moving, 30 ?, 80 stalled", 2248, "crashed or left 20 times…offset 152 of t-0"},
+	}, "10 moving, 30 ?, 40 crashing", 2248, "crashed or left 20 times…offset 152 of t-0"},
 	"runs every 14 s, and no longer reads one partition": {func(a *app) {
 		a.flow(0, 19)
 		if a.now > 19 && a.now%14 == 7 {
@@ -392,7 +392,7 @@ func TestStatusVerdictAndProbeOfConsumers(t *testing.T) {
 					continue
 				}
 				r = a.scan(w)
-				if metric := w.First().Status; metric != r.Status && !a.droppedOut {
+				if metric := w.First().Status.String(); metric != r.Status && !a.droppedOut {
 					t.Errorf("at %d s, the status is %q in the metrics and %q in the report", a.now, metric, r.Status)
 				}
 				if r.Status != "idle" && r.Status != "moving" && strings.Contains(r.Summary, "is healthy") {

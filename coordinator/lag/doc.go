@@ -22,7 +22,7 @@
 // activity.go remembers a few scans of each group, for its lag trend, its rates and its crashes. stalls.go remembers
 // stalled members through pauses and rebalances.
 //
-// The scanner publishes metrics as tracing.Groups, and the status of each partition as [Results] for package report.
+// Each scan ends by publishing one [Snapshot] in [Results]. Package report reads it, and package tracing exports it.
 // None of this is replicated: a sidecar that becomes active starts from scratch.
 //
 // # Past lag

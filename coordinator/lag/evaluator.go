@@ -7,8 +7,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // evaluator computes the lag and status of one group at a time. It observes the partitions in sorted order, and then
@@ -40,9 +40,9 @@ type sample struct {
 }
 
 // evaluate returns the metrics of a group, and saves its facts for the next scan.
-func (e *evaluator) evaluate(overview *group.Overview) tracing.Group {
+func (e *evaluator) evaluate(overview *group.Overview) health.Group {
 	e.reset(overview)
-	metrics := tracing.Group{
+	metrics := health.Group{
 		Name:         overview.ID,
 		Type:         overview.Type,
 		State:        overview.State,
@@ -70,18 +70,32 @@ func (e *evaluator) evaluate(overview *group.Overview) tracing.Group {
 	}
 
 	activity := e.recordActivity(&metrics)
-	status := e.judge(&metrics, activity.pace())
-	metrics.Status = status.String()
+	metrics.Progress = e.judge(&metrics, activity.pace())
 
 	tracked := e.track(overview.ID, withoutBlank(e.partitions))
 	e.trackStalls(tracked)
-	metrics.StatusSince = e.statusSince(status, tracked)
+	metrics.ProgressSince = e.statusSince(metrics.Progress, tracked)
 	if activity != nil {
 		metrics.Activity = e.summarize(activity, &metrics, tracked)
 	} else if len(overview.Offsets) == 0 {
 		metrics.Activity = summarizeFailedStarts(tracked, e.timing.Now)
 	}
+	e.setStatus(&metrics)
 	return metrics
+}
+
+// setStatus decides the status that the group shows. A report takes the same steps, with what it knows since.
+func (e *evaluator) setStatus(metrics *health.Group) {
+	lag, isKnown := metrics.Lag()
+	isCrashing := metrics.Activity.IsCrashing()
+	metrics.Progress = diagnosis.ReviseGroup(metrics.Progress, diagnosis.GroupNews{
+		Pause:      diagnosis.MayBePaused,
+		IsCaughtUp: isKnown && lag == 0,
+		Members:    diagnosis.MembersOf(metrics.State, metrics.ProtocolType, isCrashing),
+	})
+	metrics.Status = health.StatusWith(metrics.Progress, health.Conditions{
+		Unmirrored: e.group.IsUnmirrored, Refused: e.group.IsRefused, Crashing: isCrashing,
+	})
 }
 
 func (e *evaluator) reset(overview *group.Overview) {
@@ -101,7 +115,7 @@ func (e *evaluator) reset(overview *group.Overview) {
 }
 
 // findTopics adds the topics that are not assigned: those with offsets, and those that former members never committed.
-func (e *evaluator) findTopics(metrics *tracing.Group) {
+func (e *evaluator) findTopics(metrics *health.Group) {
 	offsets := e.group.Offsets
 	for i := range offsets {
 		if i == 0 || offsets[i].Topic != offsets[i-1].Topic {
@@ -121,12 +135,12 @@ func (e *evaluator) findTopics(metrics *tracing.Group) {
 
 // observeTopic computes the group's lag in one topic from its committed offsets. Partitions without an offset are
 // included once the upstream has reported them.
-func (e *evaluator) observeTopic(topic *tracing.GroupTopic, offsets []group.OverviewOffset) {
+func (e *evaluator) observeTopic(topic *health.GroupTopic, offsets []group.OverviewOffset) {
 	e.next.topics[topic.Name] = struct{}{}
 	logs := e.logs[topic.Name]
 	owners := e.owners[topic.Name]
 	if topic.Committed > 0 && e.partitionSeries <= e.config.MaxPartitions {
-		topic.Partitions = make([]tracing.GroupPartition, 0, max(len(offsets), len(logs)))
+		topic.Partitions = make([]health.GroupPartition, 0, max(len(offsets), len(logs)))
 	}
 
 	// Beyond the limit on series, ignored partitions are only counted, so that a few offsets in a large topic are cheap.
@@ -152,7 +166,7 @@ func (e *evaluator) observeTopic(topic *tracing.GroupTopic, offsets []group.Over
 }
 
 // ignoresUncommitted reports whether all partitions of a topic that have no offset are ignored.
-func (e *evaluator) ignoresUncommitted(topic *tracing.GroupTopic) bool {
+func (e *evaluator) ignoresUncommitted(topic *health.GroupTopic) bool {
 	if topic.Assigned > 0 || e.ownersUnknown || len(e.group.Pauses) > 0 {
 		return false
 	}
@@ -160,11 +174,11 @@ func (e *evaluator) ignoresUncommitted(topic *tracing.GroupTopic) bool {
 }
 
 // addPartition adds one partition to the metrics of its topic.
-func (e *evaluator) addPartition(topic *tracing.GroupTopic, offset group.OverviewOffset, logs []partitionLog,
+func (e *evaluator) addPartition(topic *health.GroupTopic, offset group.OverviewOffset, logs []partitionLog,
 	owners []int32) {
 	index := offset.Partition
 	exists := index >= 0 && int(index) < len(logs)
-	series := tracing.GroupPartition{Partition: index, Owner: -1, Offset: offset.Offset, Lag: -1, Seconds: math.NaN()}
+	series := health.GroupPartition{Partition: index, Owner: -1, Offset: offset.Offset, Lag: -1, Seconds: math.NaN()}
 	if exists && owners != nil {
 		series.Owner = owners[index] - 1
 	}
@@ -180,7 +194,7 @@ func (e *evaluator) addPartition(topic *tracing.GroupTopic, offset group.Overvie
 		topic.Lag += series.Lag
 		topic.LagMax = max(topic.LagMax, series.Lag)
 		topic.SecondsMax = max(topic.SecondsMax, series.Seconds)
-		topic.Verdict = max(topic.Verdict, min(series.Verdict, tracing.VerdictFailing))
+		topic.Verdict = max(topic.Verdict, min(series.Verdict, health.VerdictFailing))
 	}
 
 	// A topic without any offset gets no per-partition series.
@@ -194,7 +208,7 @@ func (e *evaluator) addPartition(topic *tracing.GroupTopic, offset group.Overvie
 }
 
 // observe updates the facts of a partition whose log offsets are known, and fills in its lag.
-func (e *evaluator) observe(topic *tracing.GroupTopic, series *tracing.GroupPartition, committedAt diagnosis.Time,
+func (e *evaluator) observe(topic *health.GroupTopic, series *health.GroupPartition, committedAt diagnosis.Time,
 	log *partitionLog) {
 	name := TopicPartition{topic.Name, series.Partition}
 	previous := e.takePrevious(name)
@@ -263,7 +277,7 @@ func (e *evaluator) takePrevious(name TopicPartition) *partitionProgress {
 }
 
 // isIgnored reports whether a partition without an offset says nothing about the group. previous may be nil.
-func (e *evaluator) isIgnored(topic *tracing.GroupTopic, previous *partitionProgress) bool {
+func (e *evaluator) isIgnored(topic *health.GroupTopic, previous *partitionProgress) bool {
 	// A group that commits may track some topics itself, as Faust does its changelogs.
 	if topic.Committed == 0 && len(e.group.Offsets) > 0 {
 		return true
@@ -276,7 +290,7 @@ func (e *evaluator) isIgnored(topic *tracing.GroupTopic, previous *partitionProg
 }
 
 // judge decides the status of each partition, and returns that of the group.
-func (e *evaluator) judge(metrics *tracing.Group, pace diagnosis.Direction) diagnosis.Status {
+func (e *evaluator) judge(metrics *health.Group, pace diagnosis.Direction) health.Status {
 	e.members.add(e.partitions)
 
 	var worst diagnosis.Worst
@@ -301,7 +315,7 @@ func (e *evaluator) judge(metrics *tracing.Group, pace diagnosis.Direction) diag
 			topics = append(topics, metrics.Topics[i].Name)
 		}
 		if e.hasUnobservedPause || PausesUnknownTopic(e.group.Pauses, topics) {
-			worst.Add(diagnosis.StatusPaused, false)
+			worst.Add(health.StatusPaused, false)
 		}
 	}
 	return worst.Status()
@@ -313,11 +327,11 @@ func withoutBlank(all []partitionProgress) []partitionProgress {
 }
 
 // statusSince returns when the group's status began, or the zero time unless it is worse than moving.
-func (e *evaluator) statusSince(status diagnosis.Status, partitions []partitionProgress) time.Time {
-	if status <= diagnosis.StatusMoving {
+func (e *evaluator) statusSince(status health.Status, partitions []partitionProgress) time.Time {
+	if status <= health.StatusMoving {
 		return time.Time{}
 	}
-	if status == diagnosis.StatusPaused {
+	if status == health.StatusPaused {
 		// The oldest rule is never an exemption.
 		return e.group.Pauses[0].Since
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -18,7 +19,7 @@ type scanHarness struct {
 	*Scanner
 	seconds int
 	ends    []int64
-	shown   *tracing.Groups
+	shown   *health.Groups
 }
 
 // withMarkers returns a Config whose logs have a record at every offset but those for which isMarker is true.
@@ -56,7 +57,7 @@ func (w *scanHarness) poll(groups ...group.Overview) {
 	w.shown = r.publish(time.Now())
 }
 
-func (w *scanHarness) status() string { return w.shown.Groups[0].Status }
+func (w *scanHarness) status() string { return w.shown.Groups[0].Progress.String() }
 
 // consumers returns a stable group with these members. Member i is assigned partition i of "t".
 func consumers(members int, offsets ...int64) group.Overview {
@@ -86,13 +87,13 @@ func TestGroupThatNeverCommitsIsDetected(t *testing.T) {
 	}
 	r := &group.Description{}
 	r.Group = "g"
-	if w.results.AddStatus(r); len(r.Offsets) != 2 || r.Offsets[1].Status != "uncommitted" || r.Offsets[1].Offset != -1 {
+	if w.results.Latest().AddStatus(r); len(r.Offsets) != 2 || r.Offsets[1].Status != "uncommitted" || r.Offsets[1].Offset != -1 {
 		t.Errorf("%+v", r.Offsets)
 	}
 	for i := range 12 { // its members stop
 		w.poll(consumers(0))
 		r.Offsets = nil
-		w.results.AddStatus(r)
+		w.results.Latest().AddStatus(r)
 		if want := map[bool]string{true: "uncommitted", false: "unread"}[i < 10]; w.status() != want || len(r.Offsets) != 2 || r.Offsets[1].Status != want {
 			t.Errorf("%d scans after its members left: %s, %+v", i+1, w.status(), r.Offsets)
 		}
@@ -177,7 +178,7 @@ func TestTransactionMarkerIsNotLag(t *testing.T) {
 	}
 	r := &group.Description{}
 	r.Group, r.Offsets = "g", []group.OffsetDescription{{Topic: "t", Offset: 100}}
-	if w.results.AddStatus(r); r.Offsets[0].NothingUntil != 101 || r.Offsets[0].Status != "idle" {
+	if w.results.Latest().AddStatus(r); r.Offsets[0].NothingUntil != 101 || r.Offsets[0].Status != "idle" {
 		t.Errorf("%+v", r.Offsets[0])
 	}
 	w.ends[0] = 105

@@ -2,7 +2,7 @@ package lag
 
 import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // These are exported for the tests in package lag_test, which use packages that import this one.
@@ -14,8 +14,8 @@ var (
 
 func (w *scanHarness) Ends() []int64         { return w.ends }
 func (w *scanHarness) Scan(o group.Overview) { w.poll(o) }
-func (w *scanHarness) First() tracing.Group  { return w.shown.Groups[0] }
-func (w *scanHarness) Results() *Results     { return w.results }
+func (w *scanHarness) First() health.Group   { return w.shown.Groups[0] }
+func (w *scanHarness) Results() *Snapshot    { return w.results.Latest() }
 
 type ScanHarness = scanHarness
 

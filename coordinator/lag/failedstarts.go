@@ -4,15 +4,15 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // MinFailedStarts is how many members a group must lose before its first commit to be in a crash loop.
 const MinFailedStarts = 3
 
 // FailedStarts returns the most owners that any partition without an offset has recently lost.
-func (r *Results) FailedStarts(id string, now time.Time) (most int) {
-	partitions := r.progressOf(id)
+func (s *Snapshot) FailedStarts(id string, now time.Time) (most int) {
+	partitions := s.progress[id]
 	for i := range partitions {
 		most = max(most, partitions[i].failedStarts(diagnosis.TimeOf(now)))
 	}
@@ -27,8 +27,8 @@ func (p *partitionProgress) failedStarts(now diagnosis.Time) int {
 }
 
 // summarizeFailedStarts returns the activity of a group without offsets, which is nil unless it is in a crash loop.
-func summarizeFailedStarts(partitions []partitionProgress, now diagnosis.Time) *tracing.GroupActivity {
-	var crashing *tracing.Blocked
+func summarizeFailedStarts(partitions []partitionProgress, now diagnosis.Time) *health.Activity {
+	var crashing *health.Blocked
 	for i := range partitions {
 		if p := &partitions[i]; p.failedStarts(now) >= MinFailedStarts {
 			crashing = addBlocked(crashing, p)
@@ -38,5 +38,5 @@ func summarizeFailedStarts(partitions []partitionProgress, now diagnosis.Time) *
 	if crashing == nil {
 		return nil
 	}
-	return &tracing.GroupActivity{LagTrend: []int64{}, Blocked: crashing}
+	return &health.Activity{LagTrend: []int64{}, Blocked: crashing}
 }

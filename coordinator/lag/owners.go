@@ -5,20 +5,20 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // findOwners fills in e.owners, and the group's members and assignment counts. Only the assignments of consumers can be
 // decoded.
-func (e *evaluator) findOwners(metrics *tracing.Group) {
+func (e *evaluator) findOwners(metrics *health.Group) {
 	if len(e.group.Members) == 0 {
 		return
 	}
 
-	metrics.Owners = make([]tracing.Member, len(e.group.Members))
+	metrics.Owners = make([]health.Member, len(e.group.Members))
 	for i, member := range e.group.Members {
-		metrics.Owners[i] = tracing.Member{ID: member.ID, ClientID: member.ClientID, Host: member.ClientHost}
+		metrics.Owners[i] = health.Member{ID: member.ID, ClientID: member.ClientID, Host: member.ClientHost}
 		if len(member.Assignment) == 0 {
 			metrics.Idle++
 			continue

@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -35,9 +36,10 @@ type Poller struct {
 	newScanner func() *Scanner
 }
 
-// NewPoller returns a Poller that publishes to results and metrics.
+// NewPoller returns a Poller that publishes to results, and has metrics export them.
 func NewPoller(config Config, sidecar Sidecar, upstream api.Requester, results *Results, logger *slog.Logger,
 	metrics *tracing.Metrics) *Poller {
+	metrics.ExportGroups(func() *health.Groups { return results.Latest().Groups })
 	newScanner := func() *Scanner { return NewScanner(config, sidecar, upstream, results, logger, metrics) }
 	return &Poller{every: config.Every, sidecar: sidecar, logger: logger, newScanner: newScanner}
 }

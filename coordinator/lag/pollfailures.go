@@ -112,17 +112,14 @@ func (s *Scanner) logFailures(err error) {
 
 func (s *Scanner) isUnreachable() bool { return s.config.Unreachable != nil && s.config.Unreachable() }
 
-// missingTopics is the set of topics that do not exist upstream or are hidden by ACLs.
-type missingTopics map[string]bool
-
 // missingTopics returns the topics that the last poll found missing. Topics that failed for other reasons, such as a
 // broker being down, may well exist and are not included.
-func (f *pollFailures) missingTopics() *missingTopics {
-	all := missingTopics{}
+func (f *pollFailures) missingTopics() map[string]bool {
+	all := map[string]bool{}
 	for topic, err := range f.byTopic {
 		if errors.Is(err, errNoTopic) {
 			all[topic] = true
 		}
 	}
-	return &all
+	return all
 }

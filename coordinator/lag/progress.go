@@ -4,6 +4,7 @@ import (
 	"sort"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // maxTrackedPartitions limits memory, at about 200 bytes each. Further partitions have no status while they have lag.
@@ -30,7 +31,7 @@ func (p *partitionProgress) hasOffset() bool { return p.Position.Offset >= 0 }
 
 // isBlank reports whether the partition has nothing that is worth remembering.
 func (p *partitionProgress) isBlank() bool {
-	return p.verdict.Status == diagnosis.StatusIdle && !p.Owner.IsPresent() && p.hasOffset() && p.search == nil
+	return p.verdict.Status == health.StatusIdle && !p.Owner.IsPresent() && p.hasOffset() && p.search == nil
 }
 
 // findProgress returns the entry for a partition, or nil.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // scenario describes a partition over time, in seconds from noon, after two hours of the same behavior.
@@ -98,8 +100,8 @@ func TestStalledStatusReportsItsStart(t *testing.T) {
 	for range 11 {
 		w.poll(o)
 	}
-	if g := w.shown.Groups[0]; g.Status != "stalled" || !g.StatusSince.Equal(after(-1150)) {
-		t.Errorf("%v since %v", g.Status, g.StatusSince)
+	if g := w.shown.Groups[0]; g.Progress != health.StatusStalled || !g.ProgressSince.Equal(after(-1150)) {
+		t.Errorf("%v since %v", g.Status, g.ProgressSince)
 	}
 }
 

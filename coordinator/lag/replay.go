@@ -8,7 +8,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // Replay makes scans of groups and logs that its caller provides, at times that may be in the past. It is not safe for
@@ -17,7 +16,7 @@ type Replay struct{ scanner *Scanner }
 
 // NewReplay returns a Replay that has seen nothing yet.
 func NewReplay(config Config) *Replay {
-	return &Replay{NewScanner(config, nil, nil, new(Results), slog.New(slog.DiscardHandler), new(tracing.Metrics))}
+	return &Replay{NewScanner(config, nil, nil, new(Results), slog.New(slog.DiscardHandler), nil)}
 }
 
 // SetLog records a log's offsets at a time. The times of one log must increase.
@@ -60,8 +59,5 @@ func (r *Replay) isFarFromEnd(t tail) bool {
 	return r.scanner.logs[t.Topic][t.Partition].end-t.Next > diagnosis.MaxMarkerLag
 }
 
-// Results returns the statuses of the last scan.
-func (r *Replay) Results() *Results { return r.scanner.results }
-
-// Groups returns the lag and the activity of the last scan.
-func (r *Replay) Groups() *tracing.Groups { return r.scanner.metrics.Groups() }
+// Latest returns the snapshot of the last scan.
+func (r *Replay) Latest() *Snapshot { return r.scanner.results.Latest() }

@@ -17,8 +17,8 @@ func TestGroupStatusIsWorstPartitionStatus(t *testing.T) {
 		}
 		w.Scan(lag.Consumers(3, w.Ends()[0]-1, 50, w.Ends()[2]))
 	}
-	if since := w.First().StatusSince; w.First().Status != "stalled" || since.Before(lag.After(0)) || since.After(lag.After(20)) {
-		t.Errorf("%s since %v", w.First().Status, w.First().StatusSince)
+	if since := w.First().ProgressSince; w.First().Status.String() != "stalled" || since.Before(lag.After(0)) || since.After(lag.After(20)) {
+		t.Errorf("%s since %v", w.First().Status, w.First().ProgressSince)
 	}
 	r := &report.Report{Home: "here"}
 	r.Group = "g"
@@ -36,7 +36,7 @@ func TestGroupStatusIsWorstPartitionStatus(t *testing.T) {
 	for range 7 {
 		w.Scan(lag.Consumers(3, w.Ends()[0], w.Ends()[1], w.Ends()[2]))
 	}
-	if w.First().Status != "idle" {
+	if w.First().Status.String() != "idle" {
 		t.Error(w.First().Status)
 	}
 }

@@ -6,29 +6,36 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
-// Results holds what the last poll found beyond the metrics, for reports. It is safe for concurrent use. The zero value
-// is empty, and so is the Results of an inactive sidecar.
-type Results struct {
-	progress      atomic.Pointer[progressByGroup]
-	stalls        atomic.Pointer[stallsByGroup]
-	missingTopics atomic.Pointer[missingTopics]
+// Snapshot is all that one scan has found. It is immutable.
+type Snapshot struct {
+	Groups *health.Groups // nil before the first scan
+
+	// MissingTopics are those in which groups have offsets, but which do not exist upstream or are hidden by ACLs.
+	MissingTopics map[string]bool
+
+	progress progressByGroup
+	stalls   stallsByGroup
 }
 
-// MissingTopics returns the set of topics in which groups have offsets, but which do not exist upstream or are hidden
-// by ACLs. The caller must not modify it.
-func (r *Results) MissingTopics() map[string]bool {
-	if all := r.missingTopics.Load(); all != nil {
-		return *all
+// Results holds the latest Snapshot, for reports and metrics alike. It is safe for concurrent use. The zero value is
+// empty, and so is the Results of an inactive sidecar.
+type Results struct{ latest atomic.Pointer[Snapshot] }
+
+// Latest returns the snapshot of the last scan. It is never nil.
+func (r *Results) Latest() *Snapshot {
+	if snapshot := r.latest.Load(); snapshot != nil {
+		return snapshot
 	}
-	return nil
+	return &Snapshot{}
 }
 
 // AddStatus adds each partition's status from the last scan to d.Offsets, and appends the partitions that have a
 // status but no offset. A caller that has current log end offsets corrects the status later.
-func (r *Results) AddStatus(d *group.Description) {
-	partitions := r.progressOf(d.Group)
+func (s *Snapshot) AddStatus(d *group.Description) {
+	partitions := s.progress[d.Group]
 	isListed := map[*partitionProgress]bool{}
 	for i := range d.Offsets {
 		offset := &d.Offsets[i]
@@ -40,7 +47,7 @@ func (r *Results) AddStatus(d *group.Description) {
 
 	for i := range partitions {
 		p := &partitions[i]
-		isOfInterest := p.Owner.IsPresent() || p.verdict.Status >= diagnosis.StatusPaused
+		isOfInterest := p.Owner.IsPresent() || p.verdict.Status >= health.StatusPaused
 		if isListed[p] || p.hasOffset() || !isOfInterest {
 			continue
 		}
@@ -50,13 +57,6 @@ func (r *Results) AddStatus(d *group.Description) {
 		offset.NothingUntil = p.Trend.Baseline.End
 		d.Offsets = append(d.Offsets, offset)
 	}
-}
-
-func (r *Results) progressOf(id string) []partitionProgress {
-	if all := r.progress.Load(); all != nil {
-		return (*all)[id]
-	}
-	return nil
 }
 
 // addStatus adds what the scan found to a current offset, unless that has been rewound since.
@@ -73,7 +73,7 @@ func (p *partitionProgress) addStatus(current *group.OffsetDescription) {
 		status = diagnosis.ReviseAdvanced(status)
 	}
 	current.Status = status.String()
-	if status > diagnosis.StatusMoving {
+	if status > health.StatusMoving {
 		current.StatusSince = p.statusSince.AsTime()
 	}
 }
@@ -112,8 +112,8 @@ type Stuck struct {
 }
 
 // Stuck returns a group's stuck offsets as of the last scan.
-func (r *Results) Stuck(id string, now time.Time) (all []Stuck) {
-	partitions := r.progressOf(id)
+func (s *Snapshot) Stuck(id string, now time.Time) (all []Stuck) {
+	partitions := s.progress[id]
 	owners := members{}
 	owners.add(partitions)
 
@@ -141,12 +141,12 @@ func (r *Results) Stuck(id string, now time.Time) (all []Stuck) {
 
 // isStuck reports whether the partition has lag that neither a pause nor the time between two commits explains.
 func (p *partitionProgress) isStuck() bool {
-	if p.Records.StuckSince == 0 || p.verdict.Status == diagnosis.StatusPaused {
+	if p.Records.StuckSince == 0 || p.verdict.Status == health.StatusPaused {
 		return false
 	}
 
 	isSuspect := p.search != nil || p.Trouble.OwnersLost > 0 || p.cause() != ""
-	return isSuspect || p.verdict.Status != diagnosis.StatusMoving
+	return isSuspect || p.verdict.Status != health.StatusMoving
 }
 
 func (p *partitionProgress) cause() Cause {

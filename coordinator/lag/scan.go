@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -17,10 +18,10 @@ type scan struct {
 	next      findings // replaces the scanner's when the scan is published
 	now       time.Time
 	timing    diagnosis.Scan
-	stored    map[string]tracing.Uncommitted // by topic, for a group without offsets
-	evaluator evaluator                      // reused for each group
+	stored    map[string]health.Uncommitted // by topic, for a group without offsets
+	evaluator evaluator                     // reused for each group
 
-	groups            *tracing.Groups
+	groups            *health.Groups
 	localGroups       int
 	omittedGroups     int // from the metrics
 	trackedPartitions int // in next.progress
@@ -41,10 +42,10 @@ func (s *Scanner) newScan(now time.Time) *scan {
 		},
 		now:    now,
 		timing: diagnosis.Scan{Thresholds: s.config.thresholds(), Now: diagnosis.TimeOf(now), Interval: s.config.Every},
-		stored: map[string]tracing.Uncommitted{},
+		stored: map[string]health.Uncommitted{},
 
 		// Growing by append would allocate twice as much.
-		groups: &tracing.Groups{Groups: make([]tracing.Group, 0, s.exported+s.exported/16)},
+		groups: &health.Groups{Groups: make([]health.Group, 0, s.exported+s.exported/16)},
 	}
 	started.evaluator = evaluator{scan: started, owners: map[string][]int32{}, members: members{}}
 
@@ -57,16 +58,16 @@ func (s *Scanner) newScan(now time.Time) *scan {
 // addLogs computes the metrics of a topic.
 func (s *scan) addLogs(topic string) {
 	logs := s.logs[topic]
-	partitions := make([]tracing.PartitionLog, len(logs))
-	var stored tracing.Uncommitted
+	partitions := make([]health.PartitionLog, len(logs))
+	var stored health.Uncommitted
 	for i, log := range logs {
-		partitions[i] = tracing.PartitionLog{Start: log.start, End: log.end}
+		partitions[i] = health.PartitionLog{Start: log.start, End: log.end}
 		stored.Add(1, Unread(-1, log.start, log.end))
 	}
 
 	s.stored[topic] = stored
 	s.partitionSeries += len(logs)
-	s.groups.Logs = append(s.groups.Logs, tracing.TopicLog{Name: topic, Count: len(logs), Partitions: partitions})
+	s.groups.Logs = append(s.groups.Logs, health.TopicLog{Name: topic, Count: len(logs), Partitions: partitions})
 }
 
 // add computes the metrics of a group.
@@ -139,26 +140,26 @@ func (s *scan) hasNewTopics() bool {
 	return false
 }
 
-// publish ends the scan: it updates the scanner, its results and its metrics. began is when the round started.
-func (s *scan) publish(began time.Time) *tracing.Groups {
+// publish ends the scan: it updates the scanner, and replaces the snapshot. began is when the round started.
+func (s *scan) publish(began time.Time) *health.Groups {
 	s.pruneActivity()
 	s.limitCardinality()
 
 	// A group that was recreated during the scan appears twice.
 	slices.SortFunc(s.groups.Groups, compareNames)
-	s.groups.Groups = slices.CompactFunc(s.groups.Groups, func(a, b tracing.Group) bool { return a.Name == b.Name })
+	s.groups.Groups = slices.CompactFunc(s.groups.Groups, func(a, b health.Group) bool { return a.Name == b.Name })
 	s.groups.Took = time.Since(began)
 
 	s.next.exported = len(s.groups.Groups)
 	s.findings = s.next
-	s.results.progress.Store(new(s.progress))
-	s.results.stalls.Store(new(s.stalls))
+	s.results.latest.Store(&Snapshot{
+		Groups: s.groups, MissingTopics: s.missingTopics, progress: s.progress, stalls: s.stalls,
+	})
 
 	s.metrics.Set(tracing.GroupCount, int64(s.localGroups))
 	s.metrics.Set(tracing.GroupsHidden, int64(s.omittedGroups))
 	if fetched := s.oldestEndOffset(); !fetched.IsZero() {
 		s.metrics.Set(tracing.LogOffsetsAge, int64(s.now.Sub(fetched)/time.Second))
 	}
-	s.metrics.PublishGroups(s.groups)
 	return s.groups
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -36,7 +37,7 @@ func TestSingleUseGroupsAreOmitted(t *testing.T) {
 // The upstream cluster does not report commit times for the groups that it owns.
 func TestBurrowStatusWithoutCommitTimes(t *testing.T) {
 	w := newScanHarness(1, Config{BurrowStatus: true})
-	verdict := func(offset int64) tracing.Verdict {
+	verdict := func(offset int64) health.Verdict {
 		w.ends[0] += 100
 		o := consumers(1, offset)
 		o.Offsets[0].Committed = 0
@@ -47,17 +48,17 @@ func TestBurrowStatusWithoutCommitTimes(t *testing.T) {
 		verdict(w.ends[0])
 	}
 	for i := range int64(15) {
-		if got := verdict(2000 + i); i == 14 && got != tracing.VerdictSlow {
+		if got := verdict(2000 + i); i == 14 && got != health.VerdictSlow {
 			t.Errorf("while it commits too slowly: %v", got)
 		}
 	}
 	for i := range int64(15) {
-		if got := verdict(2200 + 101*i); i > 0 && got != tracing.VerdictOK {
+		if got := verdict(2200 + 101*i); i > 0 && got != health.VerdictOK {
 			t.Errorf("while it catches up: %v", got)
 		}
 	}
 	for i := range 10 {
-		if got := verdict(2200 + 101*14); (got == tracing.VerdictStopped) != (i == 9) {
+		if got := verdict(2200 + 101*14); (got == health.VerdictStopped) != (i == 9) {
 			t.Errorf("%d scans after its last commit: %v", i+1, got)
 		}
 	}

@@ -67,9 +67,10 @@ type Scanner struct {
 	metrics     *tracing.Metrics
 	activeSince time.Time
 
-	logs     map[string][]partitionLog // by topic and partition
-	polledAt time.Time                 // when their end offsets were last fetched without an error
-	failures pollFailures
+	logs          map[string][]partitionLog // by topic and partition
+	polledAt      time.Time                 // when their end offsets were last fetched without an error
+	failures      pollFailures
+	missingTopics map[string]bool // as of the last poll
 
 	findings                            // of the last scan
 	activity       map[string]*activity // by group
@@ -88,7 +89,7 @@ type findings struct {
 	exported     int                  // the number of groups in the metrics
 }
 
-// NewScanner returns a Scanner that publishes to results and metrics.
+// NewScanner returns a Scanner that publishes to results. metrics get only the counts of its scans.
 func NewScanner(config Config, source Source, upstream api.Requester, results *Results, logger *slog.Logger,
 	metrics *tracing.Metrics) *Scanner {
 	return &Scanner{
@@ -116,7 +117,7 @@ type outcome struct {
 func (s *Scanner) runRound(ctx context.Context) outcome {
 	began := time.Now()
 	err := s.pollLogOffsets(ctx)
-	s.results.missingTopics.Store(s.failures.missingTopics())
+	s.missingTopics = s.failures.missingTopics()
 	s.logFailures(err)
 	failed := s.source.Fetch(ctx)
 
@@ -137,11 +138,7 @@ func (s *Scanner) runRound(ctx context.Context) outcome {
 
 // withdraw clears all that the scanner has published.
 func (s *Scanner) withdraw() {
-	s.results.progress.Store(nil)
-	s.results.stalls.Store(nil)
-	s.results.missingTopics.Store(nil)
-
-	s.metrics.PublishGroups(nil)
+	s.results.latest.Store(nil)
 	s.metrics.Set(tracing.GroupCount, 0)
 	s.metrics.Set(tracing.GroupsHidden, 0)
 	s.metrics.Set(tracing.GroupPartitionsHidden, 0)

@@ -42,7 +42,7 @@ func TestTopicIsMissingOnlyIfUpstreamSaysSo(t *testing.T) {
 		l.logs = map[string][]partitionLog{}
 		l.topics = map[string]struct{}{"orders": {}, "gone": {}}
 		err := l.pollLogOffsets(t.Context())
-		if got := slices.Sorted(maps.Keys(*l.failures.missingTopics())); err == nil || len(l.failures.byTopic) != 2 || !slices.Equal(got, test.want) {
+		if got := slices.Sorted(maps.Keys(l.failures.missingTopics())); err == nil || len(l.failures.byTopic) != 2 || !slices.Equal(got, test.want) {
 			t.Errorf("after %v: %v of %v are missing", test.err, got, l.failures.byTopic)
 		}
 	}

@@ -31,18 +31,11 @@ type stallsByGroup map[string][]stall
 
 // Stalls returns the offsets at which a group's current and former members have stalled, even if those members no
 // longer have the partitions.
-func (r *Results) Stalls(id string) (all []Stuck) {
-	for _, s := range r.stallsOf(id) {
-		all = append(all, s.Stuck)
+func (s *Snapshot) Stalls(id string) (all []Stuck) {
+	for _, stall := range s.stalls[id] {
+		all = append(all, stall.Stuck)
 	}
 	return all
-}
-
-func (r *Results) stallsOf(id string) []stall {
-	if all := r.stalls.Load(); all != nil {
-		return (*all)[id]
-	}
-	return nil
 }
 
 // trackStalls saves the group's stalls: those of the last scan that have not ended, and the new ones.

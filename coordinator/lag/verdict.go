@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // commitWindowSize is the number of commits remembered per partition, as in Burrow (storage.intervals).
@@ -25,7 +25,7 @@ type groupPartition struct {
 }
 
 // burrowVerdict adds a partition's commit to its window, and returns Burrow's status.
-func (e *evaluator) burrowVerdict(progress *partitionProgress, sample *sample) tracing.Verdict {
+func (e *evaluator) burrowVerdict(progress *partitionProgress, sample *sample) health.Verdict {
 	key := groupPartition{e.group.ID, progress.name()}
 	committedAt := cmp.Or(sample.seen.CommittedAt, progress.Position.MovedAt)
 	window := e.commits[key].with(commitSample{int64(committedAt), sample.seen.Offset, sample.reading.Lag})
@@ -33,7 +33,7 @@ func (e *evaluator) burrowVerdict(progress *partitionProgress, sample *sample) t
 
 	wasWithheld := e.timing.Now.Sub(progress.Position.WithheldAt) < e.timing.Window
 	if wasWithheld {
-		return tracing.VerdictOK
+		return health.VerdictOK
 	}
 	return window.verdict(sample.reading.Lag, sample.reading.Age, commitWindowSize*e.config.Every, e.now)
 }
@@ -51,15 +51,15 @@ func (c commitWindow) with(now commitSample) commitWindow {
 
 // verdict rates a consumer by Burrow's Consumer Lag Evaluation Rules. A consumer that was caught up until recently does
 // not count as stopped.
-func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now time.Time) tracing.Verdict {
+func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now time.Time) health.Verdict {
 	if lag <= 0 || len(c) == 0 {
-		return tracing.VerdictOK
+		return health.VerdictOK
 	}
 
 	first, last := c[0], c[len(c)-1]
 	isSilent := now.UnixMilli()-last.at > last.at-first.at
 	if isSilent && behind > recently {
-		return tracing.VerdictStopped
+		return health.VerdictStopped
 	}
 
 	highest := first.offset
@@ -74,13 +74,13 @@ func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now tim
 
 	switch {
 	case last.offset < highest:
-		return tracing.VerdictRewound
+		return health.VerdictRewound
 	case caughtUp || len(c) < commitWindowSize:
-		return tracing.VerdictOK
+		return health.VerdictOK
 	case !moved:
-		return tracing.VerdictStalled
+		return health.VerdictStalled
 	case !lagShrank:
-		return tracing.VerdictSlow
+		return health.VerdictSlow
 	}
-	return tracing.VerdictOK
+	return health.VerdictOK
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // expectStatus polls o, while records arrive in every partition, and checks the group's status after each poll.
@@ -34,7 +34,7 @@ func TestTimeSpentPausedDoesNotCount(t *testing.T) {
 		w.poll(consumers(members, 5))
 		w.expectStatus(t, 50, withPauses(consumers(0, 5), pauseAll), "paused")
 		w.expectStatus(t, 9, consumers(members, 5), want[0])
-		if verdict := w.shown.Groups[0].Topics[0].Verdict; verdict != tracing.VerdictOK {
+		if verdict := w.shown.Groups[0].Topics[0].Verdict; verdict != health.VerdictOK {
 			t.Errorf("Burrow's verdict is %d", verdict)
 		}
 		w.poll(consumers(members, 5))
@@ -71,7 +71,7 @@ func TestOwnersLostAtOneOffsetAreCounted(t *testing.T) {
 		o := consumers(1, offset)
 		o.Members[0].ID, w.ends[0] = fmt.Sprint(w.seconds), w.ends[0]+200
 		w.poll(o)
-		return w.results.Stuck("g", after(w.seconds))
+		return w.results.Latest().Stuck("g", after(w.seconds))
 	}
 	for range 3 {
 		restart(5)
@@ -97,7 +97,7 @@ func TestSecondStallAtOneOffsetIsRepeated(t *testing.T) {
 			o.Members[0].ID, w.ends[0] = step.member, w.ends[0]+200
 			w.poll(o)
 		}
-		if stuck := w.results.Stuck("g", after(w.seconds)); len(stuck) != 1 || stuck[0].Repeated != step.repeated || stuck[0].OwnedSince.IsZero() {
+		if stuck := w.results.Latest().Stuck("g", after(w.seconds)); len(stuck) != 1 || stuck[0].Repeated != step.repeated || stuck[0].OwnedSince.IsZero() {
 			t.Errorf("%+v: got %+v", step, stuck)
 		}
 	}

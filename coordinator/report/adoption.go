@@ -1,7 +1,5 @@
 package report
 
-import "github.com/offset-sidecar/offset-sidecar/internal/phrase"
-
 // checkAdoption reports an automatic adoption that waits for stalled members. A bad record would hold it up forever,
 // and only a group that the sidecars own can be paused, so the advice follows that for the worst problem.
 func (r *Report) checkAdoption(p *problems) {
@@ -11,8 +9,8 @@ func (r *Report) checkAdoption(p *problems) {
 
 	p.add("The sidecars do not adopt the group while these members are stalled: " + r.AdoptionAwaits + ".")
 
-	add := p.add((*p)[0].summary)
+	add := (*p)[0].advise
 	add("restart any of these members that hangs: %s", r.AdoptionAwaits)
-	add("to pause a partition or seek live, adopt the group first; all members then stop until the stalled ones "+
-		"poll or are restarted: 'offset-sidecar adopt %s --execute'", phrase.ShellQuote(r.Group))
+	add("to pause a partition or seek live, adopt the group first; all members then stop until the stalled ones " +
+		"poll or are restarted").with(r.migrate("adopt"))
 }

@@ -82,6 +82,6 @@ func (r *Report) CanHaveStatus() bool {
 func (r *Report) AddReplay(scans *lag.Replay) {
 	// The scan adds the partitions without an offset itself, with what it knows about them.
 	r.Offsets = slices.DeleteFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Offset < 0 })
-	r.addScan(scans.Results(), scans.Groups())
+	r.addScan(scans.Latest())
 	r.AddUncommittedPartitions()
 }

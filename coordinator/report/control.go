@@ -3,7 +3,6 @@ package report
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -168,23 +167,23 @@ func (r *Report) checkPauses(p *problems) {
 	if len(r.Members) == 0 {
 		sentences = append(sentences, "Kafka Streams applications wait outside a paused group.")
 	}
-	add := p.add(strings.Join(sentences, " "))
+	add := p.add(sentences[0], sentences[1:]...)
 	if removed := r.removedSince(pauses[0].Since); len(removed) > 0 {
 		add("the pause removed %s for not responding: restart any that still hangs", memberNames(removed))
 	}
-	if last := pauses[len(pauses)-1]; last.Partition != group.AllPartitions && !last.IsHold {
-		add("if the pause is for a bad record, check that it is no longer ahead: '%s %s'",
-			r.groupsCommand("peek"), phrase.GroupArgs(r.Group))
+	if suspects := r.pausedSuspects(); len(suspects) > 0 {
+		add("if the pause is for a bad record, check whether it is still ahead").with(r.peekCommand(suspects))
+		r.adviseOnSkip(suspects, add)
 	}
 	if warning := r.PauseWarning(); warning != "" {
 		add("%s", warning)
 	}
 	if len(pauses.WithoutHolds()) == 0 {
-		add("to see those seeks, run '%s %s'", r.groupsCommand("resume"), phrase.ShellQuote(r.Group))
+		add("to see those seeks, run").with(r.Address.Groups("resume").ForGroups(r.Group))
 		return
 	}
 
-	add("to end the pause now, run '%s %s --execute'", r.groupsCommand("resume"), phrase.ShellQuote(r.Group))
+	add("to end the pause now, run").with(r.Address.Groups("resume").With("--execute").ForGroups(r.Group))
 }
 
 // removedSince returns the members that a pause or resume has removed after then.
@@ -211,9 +210,9 @@ func (r *Report) checkSeeks(p *problems) {
 		waiting := fmt.Sprintf("A seek of %s has been waiting %s for %s.",
 			seekNames(seeks), r.formatSince(time.UnixMilli(seeks[0].Since)), waitsFor)
 		if deadline := r.Control.DeadlineMillis; deadline > 0 {
-			p.add(fmt.Sprintf("%s Members that do not respond within %v are removed.", waiting, millis(deadline)))
+			p.add(waiting, fmt.Sprintf("Members that do not respond within %v are removed.", millis(deadline)))
 		} else {
-			add := p.add(waiting + " It removes only members that were known to hang when it began.")
+			add := p.add(waiting, "It removes only members that were known to hang when it began.")
 			add("if a member hangs, restart it, or repeat the seek with --release-timeout %v", group.DefaultSeekDeadline)
 		}
 	}
@@ -228,9 +227,8 @@ func (r *Report) checkSeeks(p *problems) {
 	}
 }
 
-// seekSummary describes the parts of recent seeks that need no action, or returns "".
-func (r *Report) seekSummary() string {
-	var sentences []string
+// seekSummary describes the parts of recent seeks that need no action.
+func (r *Report) seekSummary() (sentences []string) {
 	if seeks := r.seeksIn(group.Written); len(seeks) > 0 {
 		sentences = append(sentences, fmt.Sprintf("A seek of %s is stored, and waits for %s to fetch the new offset.",
 			seekNames(seeks), r.ownerName(seeks[0])))
@@ -238,13 +236,13 @@ func (r *Report) seekSummary() string {
 	c := r.control()
 	if slices.ContainsFunc(c.Seeks, func(seek group.Seek) bool { return seek.Deferred != 0 }) {
 		sentences = append(sentences, "A commit at or past the offset that a seek replaced may be stale, "+
-			"so it is stored a minute after the consumer has fetched that far. Until then the lag is overstated.")
+			"so it is stored a minute after the consumer has fetched that far.", "Until then the lag is overstated.")
 	}
 	if len(c.Seeks) > 0 && len(c.Removed) > 0 {
 		sentences = append(sentences, "The last seek removed "+memberNames(c.Removed)+
 			" for not revoking partitions in time.")
 	}
-	return strings.Join(sentences, " ")
+	return sentences
 }
 
 func (r *Report) seeksIn(phase group.SeekPhase) (seeks []*group.Seek) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 type explanationCase struct {
@@ -27,8 +27,8 @@ func checkExplanations(t *testing.T, cases map[string]explanationCase) {
 			r.Stuck = []lag.Stuck{{Topic: "t", Offset: 7, Since: now.Add(-20 * time.Second)}}
 			test.change(r, now)
 		})
-		if report.Status != test.status {
-			t.Errorf("%s: the status is %q, want %q", name, report.Status, test.status)
+		if report.Progress != test.status {
+			t.Errorf("%s: the progress is %q, want %q", name, report.Progress, test.status)
 		}
 		for _, want := range test.want {
 			if !strings.Contains(got, want) {
@@ -64,12 +64,12 @@ func TestPausesAndSeeksAreExplained(t *testing.T) {
 				{Topic: "t", Since: now.Add(-5 * time.Minute), Until: now.Add(10 * time.Minute)}}}
 		}, "paused", []string{
 			"An operator paused t-0 at 14:59:05Z (5 minutes ago), until 15:14:05Z (10 minutes from now).",
-			"'offset-sidecar groups resume orders --execute'",
+			"'offset-sidecar groups resume --execute orders'", "--topic t:0 --to '<OFFSET>' --live orders",
 		}, []string{"healthy", "without partitions", "not consuming"}},
 		"another partition is stalled": {func(r *Report, now time.Time) {
 			r.Control = &group.Control{Pauses: group.Pauses{{Topic: "t"}}}
 			withStatus("stalled")(r, now)
-		}, "stalled", []string{"stalled on 1 of 2", "paused t-0", "--topic t:1"}, []string{"--topic t:0"}},
+		}, "stalled", []string{"stalled on 1 of 2", "paused t-0", "--topic t:1"}, []string{"pause --topic t:0"}},
 		"paused without members or offsets": {func(r *Report, _ time.Time) {
 			r.State, r.Members, r.Offsets, r.Control = "Empty", nil, nil, &group.Control{Pauses: group.Pauses{all}}
 		}, "paused", []string{"paused all topics", "until it is resumed", "Kafka Streams"}, []string{"start the"}},
@@ -99,7 +99,7 @@ func TestListShowsPauseBeforeNextScan(t *testing.T) {
 		{"paused", nil, "moving"},
 	} {
 		e := GroupSummary{Status: test.scanned, pauses: test.pauses}
-		if e.addLag(&tracing.Group{Status: e.Status}); e.Status != test.want {
+		if e.addLag(&health.Group{Progress: health.StatusOf(e.Status)}); e.Status != test.want {
 			t.Errorf("%+v: %s", test, e.Status)
 		}
 	}

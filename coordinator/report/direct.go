@@ -6,6 +6,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -111,17 +112,18 @@ func (r *Report) findDirectProblems() (p problems, impaired bool) {
 
 // checkClaim refers to the sidecars that own the group. At a broker, a pause or a broken mirror looks like a stall.
 func (r *Report) checkClaim(p *problems) {
-	text := fmt.Sprintf("The group is coordinated by sidecar cluster %s, which alone knows its members and status. "+
-		"By Kafka's copy of its offsets, it has %s.", r.SidecarCluster, r.formatLag())
+	verdict := "The group is coordinated by sidecar cluster " + r.SidecarCluster +
+		", which alone knows its members and status."
+	details := []string{"By Kafka's copy of its offsets, it has " + r.formatLag() + "."}
 	for _, rule := range r.control().Pauses {
 		action := "paused"
 		if rule.Resumed {
 			action = "resumed"
 		}
-		text += fmt.Sprintf(" An operator %s %s %s ago.",
-			action, TargetName(rule.Topic, rule.Partition), r.formatSince(rule.Since))
+		details = append(details, fmt.Sprintf("An operator %s %s %s ago.",
+			action, TargetName(rule.Topic, rule.Partition), r.formatSince(rule.Since)))
 	}
-	p.add(text)("run this command again with --bootstrap set to one of those sidecars")
+	p.add(verdict, details...)("run this command again with --bootstrap set to one of those sidecars")
 }
 
 // reportNoAdvance reports uncommitted partitions. Unlike a sidecar, a command has usually not seen their members start.
@@ -137,7 +139,7 @@ func (r *Report) reportNoAdvance(all []*group.OffsetDescription, p *problems) {
 	if age := all[0].Behind; age != nil {
 		evidence += " The oldest unread record has waited for at least " + formatSeconds(*age) + "."
 	}
-	r.adviseOnBadRecord(all, p.add(verdict+" "+evidence))
+	r.adviseOnBadRecord(all, p.add(verdict, evidence))
 }
 
 // adviseOnAbsentConsumers adds advice for a group without members. A broker cannot tell whether its consumers still run.
@@ -153,8 +155,8 @@ func (r *Report) adviseOnAbsentConsumers(o *group.OffsetDescription, add adviceF
 		add("the last member had not advanced for %s when it left, so it may hang and have exceeded "+
 			"max.poll.interval.ms: restart it if it is still running", phrase.Duration(waitedBeforeLeaving))
 	}
-	add("start the group's consumers if they are stopped; to see where they will continue: '%s'",
-		r.peekCommand([]*group.OffsetDescription{o}))
+	add("start the group's consumers if they are stopped; to see where they will continue").
+		with(r.peekCommand([]*group.OffsetDescription{o}))
 }
 
 // checkUnknownLag reports the partitions whose logs did not respond, and so may hide any problem.
@@ -175,35 +177,35 @@ func (r *Report) checkDirectRebalance(p *problems) {
 	if r.State == "Stable" || len(r.Members) == 0 {
 		return
 	}
-	add := p.add(fmt.Sprintf("The group is rebalancing. Its state is %s, with %s and %s.",
+	add := p.add("The group is rebalancing.", fmt.Sprintf("Its state is %s, with %s and %s.",
 		r.State, phrase.Quantity(len(r.Members), "member"), r.formatLag()))
 	add("if that lasts, look for a consumer that hangs or has died: Kafka waits for it until its " +
 		"max.poll.interval.ms or its session timeout")
 }
 
 // directSummary is stateSummary for a report from a broker.
-func (r *Report) directSummary(healthy bool) string {
-	isAssignedManually := len(r.Members) == 0 && r.Status == diagnosis.StatusMoving.String()
+func (r *Report) directSummary(healthy bool) []string {
+	isAssignedManually := len(r.Members) == 0 && r.Progress == health.StatusMoving.String()
 	switch {
 	case r.SidecarCluster != "":
-		return ""
+		return nil
 	case !r.CanHaveStatus():
-		return fmt.Sprintf("This is a %s group, which commits no offsets and so has no status. It has %s.",
-			r.ProtocolType, phrase.Quantity(len(r.Members), "member"))
+		return []string{"This is a " + r.ProtocolType + " group, which commits no offsets and so has no status.",
+			"It has " + phrase.Quantity(len(r.Members), "member") + "."}
 	case !healthy:
-		return r.LagSummary()
+		return []string{r.LagSummary()}
 	case isAssignedManually:
-		return "The group is healthy. It commits without members, as consumers that call assign() do, and has " +
-			r.formatLag() + "."
+		return []string{"The group is healthy.",
+			"It commits without members, as consumers that call assign() do, and has " + r.formatLag() + "."}
 	case len(r.Members) == 0 && !r.Since.IsZero():
-		return fmt.Sprintf("The group has had no members for %s. It has %s.", r.formatSince(r.Since), r.formatLag())
+		return []string{"The group has had no members for " + r.formatSince(r.Since) + ".", "It has " + r.formatLag() + "."}
 	case len(r.Members) == 0:
-		return "The group has no members. It has " + r.formatLag() + "."
-	case r.Status == "":
-		return "Whether the group keeps up is " + NotKnown + ". It has " + r.formatMembersAndLag() +
-			". To wait for its commits, add --observe 5m."
+		return []string{"The group has no members.", "It has " + r.formatLag() + "."}
+	case r.Progress == "":
+		return []string{"Whether the group keeps up is " + NotKnown + ".", "It has " + r.formatMembersAndLag() + ".",
+			"To wait for its commits, add --observe 5m."}
 	}
-	return "The group is healthy. It has " + r.formatMembersAndLag() + "."
+	return []string{"The group is healthy.", "It has " + r.formatMembersAndLag() + "."}
 }
 
 // LagSummary returns a sentence with the number of members and the total lag.
@@ -227,15 +229,4 @@ func (r *Report) formatLag() string {
 		return "an unknown lag"
 	}
 	return "a lag of " + phrase.Thousands(totalLag(known...))
-}
-
-// peekCommand returns the command that shows the records at some offsets. Only sidecars can choose the partitions.
-func (r *Report) peekCommand(suspects []*group.OffsetDescription) string {
-	const maxNamed = 5
-
-	command := r.groupsCommand("peek")
-	if r.Direct {
-		command += topicFlags(suspects[:min(len(suspects), maxNamed)])
-	}
-	return command + " " + phrase.GroupArgs(r.Group)
 }

@@ -18,11 +18,15 @@
 //
 // Explain only reads the report, so it is tested without a coordinator. problems.go runs a check for each kind of
 // problem, worst first. The first problem is the verdict. The summary names them all and then describes the group's
-// state (explain.go). It calls the group healthy only if there are none and its status is known. Advice can only be
-// added to a problem, and never has --execute in a command that skips or deletes.
+// state (explain.go). It calls the group healthy only if there are none and its status is known. conditions.go decides
+// the status that the group shows.
 //
-// The summary consists of full sentences. Notes, the status reason and advice start in lower case and have no final
-// period, because they are printed as list items.
+// Advice is data (advice.go): each [Step] belongs to a problem, and has a text and at most one command, as arguments.
+// A problem's steps lead to recovery if they are followed in order. A command that skips or deletes has --execute only
+// if it also has a placeholder, so pasting it changes nothing.
+//
+// The summary consists of full sentences, which are joined and never cut apart. Notes, the status reason and advice
+// start in lower case and have no final period, because they are printed as list items.
 //
 // # History
 //

@@ -8,22 +8,25 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // Explanation is the human-readable part of a [Report].
 type Explanation struct {
-	Verdict   string   `json:"verdict"` // one sentence: the worst problem, or else the group's state
-	Evidence  string   `json:"evidence"`
-	NextSteps []string `json:"next_steps"`     // the advice for that problem
-	Also      []string `json:"also,omitempty"` // the verdicts of the other problems
+	Verdict    string   `json:"verdict"` // one sentence: the worst problem, or else the group's state
+	Evidence   string   `json:"evidence"`
+	Steps      []*Step  `json:"steps"`                 // the advice for that problem, in order
+	OtherSteps []*Step  `json:"other_steps,omitempty"` // the advice for the other problems
+	Also       []string `json:"also,omitempty"`        // their verdicts
+
+	NextSteps []string `json:"next_steps"` // the steps, each as one line of text
+	Advice    []string `json:"advice"`     // the steps and the other steps, each as one line of text
 
 	Summary    string   `json:"summary"`                     // the group's problems, worst first, then its state
 	Notes      []string `json:"notes"`                       // what each member is doing or waiting for
 	Committers []string `json:"committers"`                  // members that commit, most active first
-	Advice     []string `json:"advice"`                      // suggested fixes, in the order of the problems
 	Open       []string `json:"open_transactions,omitempty"` // partitions with pending offsets, and their transactions
 
 	// StatusOutdated is set if the status is moving or idle although a problem may keep the group from consuming. The
@@ -40,26 +43,27 @@ const (
 
 // Explain fills in the Explanation.
 func (r *Report) Explain() {
-	r.computeStatus()
+	r.computeProgress()
 	r.pruneMissing()
-	r.Explanation = Explanation{NextSteps: []string{}, Notes: []string{}, Committers: []string{}, Advice: []string{}}
+	r.Explanation = Explanation{Steps: []*Step{}, Notes: []string{}, Committers: []string{}}
 
 	problems, impaired := r.findProblems()
-	r.Summary = r.summarize(problems)
-	status := diagnosis.StatusOf(r.Status)
-	r.StatusOutdated = impaired && (status == diagnosis.StatusMoving || status == diagnosis.StatusIdle)
+	sentences := r.summarize(problems)
+	r.Summary = joinSentences(sentences...)
 
-	r.Verdict, r.Evidence = cutSentence(r.Summary)
-	for i, p := range problems {
-		if verdict, evidence := cutSentence(p.summary); i == 0 {
-			r.NextSteps = append(r.NextSteps, p.advice...)
-			r.Evidence = cmp.Or(evidence, p.evidence)
-			r.Evidence = strings.TrimSpace(r.Evidence + " " + LagNote(r.Activity))
-		} else {
-			r.Also = append(r.Also, verdict)
-		}
-		r.Advice = append(r.Advice, p.advice...)
+	r.Status = r.Progress
+	r.SetStatus()
+	status := health.StatusOf(r.Status)
+	r.StatusOutdated = impaired && (status == health.StatusMoving || status == health.StatusIdle)
+
+	if len(problems) > 0 {
+		r.explainProblems(problems)
+	} else if len(sentences) > 0 {
+		r.Verdict = sentences[0]
+		r.Evidence = joinSentences(sentences[1:]...)
 	}
+	r.NextSteps = formatSteps(r.Steps)
+	r.Advice = formatSteps(slices.Concat(r.Steps, r.OtherSteps))
 
 	for i := range r.Members {
 		r.Notes = append(r.Notes, r.memberNote(&r.Members[i]))
@@ -69,9 +73,25 @@ func (r *Report) Explain() {
 	explainRebalances(r.Rebalances)
 }
 
-func cutSentence(text string) (first, rest string) {
-	_, rest, _ = strings.Cut(text, ". ")
-	return strings.TrimSpace(strings.TrimSuffix(text, rest)), rest
+// explainProblems makes the first problem the verdict.
+func (r *Report) explainProblems(all problems) {
+	worst := all[0]
+	r.Verdict = worst.verdict
+	r.Evidence = joinSentences(cmp.Or(joinSentences(worst.details...), worst.evidence), LagNote(r.Activity))
+	r.Steps = append(r.Steps, worst.steps...)
+
+	for _, other := range all[1:] {
+		r.Also = append(r.Also, other.verdict)
+		r.OtherSteps = append(r.OtherSteps, other.steps...)
+	}
+}
+
+func formatSteps(steps []*Step) []string {
+	lines := make([]string, len(steps))
+	for i, step := range steps {
+		lines[i] = step.String()
+	}
+	return lines
 }
 
 func explainRebalances(all []group.Rebalance) {
@@ -103,44 +123,47 @@ func (r *Report) AddUncommittedPartitions() {
 // ago returns the time elapsed since then, rounded to seconds.
 func (r *Report) ago(then time.Time) time.Duration { return max(0, r.Now.Sub(then)).Round(time.Second) }
 
-// stateSummary returns the sentences that say what state the group is in, and why. It returns "" if the state is itself
-// one of the group's problems: a conflict, a migration or a rebalance.
-func (r *Report) stateSummary(healthy bool) string {
+// stateSummary returns the sentences that say what state the group is in, and why. It returns none if the state is
+// itself one of the group's problems: a conflict, a migration or a rebalance.
+func (r *Report) stateSummary(healthy bool) []string {
 	switch {
 	case r.Direct:
 		return r.directSummary(healthy)
-	case r.conflictSummary() != "":
-		return ""
+	case r.hasConflict():
+		return nil
 	case r.isUpstream():
 		return r.upstreamSummary()
-	case !r.isLocal() || r.progressSummary() != "":
-		return ""
+	case !r.isLocal() || r.progressSummary() != nil:
+		return nil
 	case r.Deleting:
-		return "The group has been deleted in the sidecars, but not yet in the upstream cluster."
+		return []string{"The group has been deleted in the sidecars, but not yet in the upstream cluster."}
 	case len(r.Refusals) > 0 && r.isUnused():
 		// The group may exist all the same, because a rejected join creates one.
-		return "The group has no members or offsets in the sidecars."
+		return []string{"The group has no members or offsets in the sidecars."}
 	case !r.Known:
-		return "There is no such group in the sidecars: they have no record of a member or a commit."
+		return []string{"There is no such group in the sidecars: they have no record of a member or a commit."}
 	case r.State != "Stable" && r.Released && r.committedCount() > 0:
-		return r.emptySummary() + " The sidecars have released the group, so those offsets may have been changed or " +
-			"deleted upstream since. They are imported again when a consumer starts."
+		return append(r.emptySummary(),
+			"The sidecars have released the group, so those offsets may have been changed or deleted upstream since.",
+			"They are imported again when a consumer starts.")
 	case r.State != "Stable":
 		return r.emptySummary()
 	}
-	subject := "The group"
+
 	mayHaveBacklog := func(o group.OffsetDescription) bool {
 		hasUncommittedRecords := o.Offset < 0 && o.NothingUntil > 0
 		isUndecided := o.Status == "" && hasUncommittedRecords
-		return r.Status == "" || isUndecided
+		return r.Progress == "" || isUndecided
 	}
-	if healthy && slices.ContainsFunc(r.Offsets, mayHaveBacklog) {
-		subject = "Whether the group keeps up is " + NotKnown + ". It"
-	} else if healthy {
-		subject = "The group is healthy. It"
+	stable := fmt.Sprintf("has %s and has been stable for %s.",
+		phrase.Quantity(len(r.Members), "member"), r.formatSince(r.Since))
+	switch {
+	case !healthy:
+		return []string{"The group " + stable}
+	case slices.ContainsFunc(r.Offsets, mayHaveBacklog):
+		return []string{"Whether the group keeps up is " + NotKnown + ".", "It " + stable}
 	}
-	return fmt.Sprintf("%s has %s and has been stable for %s.",
-		subject, phrase.Quantity(len(r.Members), "member"), r.formatSince(r.Since))
+	return []string{"The group is healthy.", "It " + stable}
 }
 
 // isUnused reports whether the sidecars have no trace of a member or a commit of the group.
@@ -151,10 +174,10 @@ func (r *Report) isUnused() bool {
 	return r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0
 }
 
-// progressSummary describes the rebalance that the sidecars are running, or returns "" if there is none.
-func (r *Report) progressSummary() string {
+// progressSummary describes the rebalance that the sidecars are running, or returns nil if there is none.
+func (r *Report) progressSummary() []string {
 	if r.describesUpstream() {
-		return ""
+		return nil
 	}
 	switch r.State {
 	case "PreparingRebalance":
@@ -162,28 +185,32 @@ func (r *Report) progressSummary() string {
 	case "Assigning", "Reconciling":
 		return r.reconcilingSummary()
 	case "CompletingRebalance":
-		return fmt.Sprintf("%s All members have joined, and the leader, %s, is assigning the partitions. "+
-			"Members that do not send SyncGroup by %s will be removed.",
-			r.rebalanceSummary(), r.leaderName(), r.formatDeadline(r.Until))
+		return []string{
+			r.rebalanceSummary(),
+			"All members have joined, and the leader, " + r.leaderName() + ", is assigning the partitions.",
+			"Members that do not send SyncGroup by " + r.formatDeadline(r.Until) + " will be removed.",
+		}
 	}
-	return ""
+	return nil
 }
 
 // emptySummary returns the summary of a group without members.
-func (r *Report) emptySummary() string {
+func (r *Report) emptySummary() []string {
 	partitions := phrase.Quantity(r.committedCount(), "partition")
 	if r.ProtocolType == "" && len(r.Rebalances) == 0 {
-		return "No member has joined the group through these sidecars: its offsets were imported, " +
-			"or its consumers use manual partition assignment. It has committed offsets for " + partitions + "."
+		return []string{"No member has joined the group through these sidecars: its offsets were imported, " +
+			"or its consumers use manual partition assignment.", "It has committed offsets for " + partitions + "."}
 	}
+
 	text := "The group has no members"
 	if !r.Since.IsZero() {
 		text = "The group has had no members for " + r.formatSince(r.Since)
 	}
-	if text += r.emptyReason(); r.committedCount() == 0 {
-		return text + ". It has no committed offsets, so new members will start according to auto.offset.reset."
+	text += r.emptyReason() + "."
+	if r.committedCount() == 0 {
+		return []string{text, "It has no committed offsets, so new members will start according to auto.offset.reset."}
 	}
-	return text + ". It still has committed offsets for " + partitions + "."
+	return []string{text, "It still has committed offsets for " + partitions + "."}
 }
 
 // MigrationStep returns the text to show for a step of a migration, given its name in Report.Home.
@@ -218,10 +245,7 @@ func (r *Report) migrationSummary() string {
 	if why != "" {
 		text += " because " + why
 	}
-	if text += "."; r.Awaits != "" {
-		text += " The migration is waiting for " + r.Awaits + "."
-	}
-	return text
+	return text + "."
 }
 
 // committedCount returns the number of partitions with a committed offset.
@@ -247,7 +271,7 @@ var ownerReasonText = map[string]string{
 }
 
 // upstreamSummary returns the summary of a group owned by the upstream cluster.
-func (r *Report) upstreamSummary() string {
+func (r *Report) upstreamSummary() []string {
 	text := "The group is owned by the upstream cluster"
 	reason := r.Reason
 	if reason == ReasonHandover && r.Mode == ownership.Passthrough.String() { // see ownership.Machine.PinUpstream
@@ -256,7 +280,9 @@ func (r *Report) upstreamSummary() string {
 	if why := ownerReasonText[reason]; why != "" {
 		text += " because " + why
 	}
-	text += ". The sidecars relay its requests."
+	verdict := text + "."
+
+	text = "The sidecars relay its requests."
 	switch {
 	case r.UpstreamError != "": // reported as a problem
 	case !r.Known:
@@ -279,10 +305,10 @@ func (r *Report) upstreamSummary() string {
 	if r.Reason == ReasonMembers && consumers && r.Mode == ownership.MirrorOffsets.String() {
 		text += " The sidecars adopt a group of consumers once all its members connect through them."
 	} else if r.Reason != ReasonShare && r.Reason != ReasonStreams {
-		command := "offset-sidecar adopt " + phrase.ShellQuote(r.Group) + " --execute"
-		text += " To migrate it to the sidecars, run '" + command + "' once all its members connect through them."
+		text += " To migrate it to the sidecars, run " + r.migrate("adopt").Inline() +
+			" once all its members connect through them."
 	}
-	return text
+	return []string{verdict, text}
 }
 
 // exclusiveSummary returns the sentences for a group whose claim keeps direct consumers out, or "".
@@ -294,18 +320,18 @@ func (r *Report) exclusiveSummary() string {
 		return fmt.Sprintf("It is not handed over to its direct consumers yet, because %s.", r.Exclusive)
 	}
 	return fmt.Sprintf("Its claim is exclusive because %s: direct consumers are kept out until that changes, or "+
-		"'offset-sidecar handover %s --execute' succeeds.", r.Exclusive, phrase.ShellQuote(r.Group))
+		"%s succeeds.", r.Exclusive, r.migrate("handover").Inline())
 }
 
 // joiningSummary returns the summary of a classic group that is waiting for its members to join.
-func (r *Report) joiningSummary() string {
+func (r *Report) joiningSummary() []string {
 	if until := r.control().AssignAfter; until.After(r.Now) {
-		return fmt.Sprintf("After a seek or pause, the group assigns no partitions until %s, so that any Kafka "+
-			"Streams members that were removed have time to stop reading.", r.formatDeadline(until))
+		return []string{fmt.Sprintf("After a seek or pause, the group assigns no partitions until %s, so that any Kafka "+
+			"Streams members that were removed have time to stop reading.", r.formatDeadline(until))}
 	}
 	if r.Initial {
-		return fmt.Sprintf("The group is waiting until %s for more members to join, so that it does not rebalance "+
-			"once for each (--group-initial-rebalance-delay).", r.formatDeadline(r.Until))
+		return []string{fmt.Sprintf("The group is waiting until %s for more members to join, so that it does not rebalance "+
+			"once for each (--group-initial-rebalance-delay).", r.formatDeadline(r.Until))}
 	}
 	var missing []string
 	joined := 0
@@ -321,13 +347,16 @@ func (r *Report) joiningSummary() string {
 		missing = append(missing, "a new client with the member id "+p.Member)
 	}
 	total := len(r.Members) + len(r.Pending)
-	return fmt.Sprintf("%s %d of %s joined so far. It is waiting for %s until %s at the latest, "+
-		"and will then continue with those that have joined.", r.rebalanceSummary(), joined,
-		phrase.Quantity(total, "member"), phrase.ShortList(missing, ", "), r.formatDeadline(r.Until))
+	return []string{
+		r.rebalanceSummary(),
+		fmt.Sprintf("%d of %s joined so far.", joined, phrase.Quantity(total, "member")),
+		fmt.Sprintf("It is waiting for %s until %s at the latest, and will then continue with those that have joined.",
+			phrase.ShortList(missing, ", "), r.formatDeadline(r.Until)),
+	}
 }
 
 // reconcilingSummary returns the summary of a KIP-848 group whose members do not all have their partitions yet.
-func (r *Report) reconcilingSummary() string {
+func (r *Report) reconcilingSummary() []string {
 	doing := map[group.Activity][]string{}
 	for i := range r.Members {
 		doing[r.Members[i].Activity] = append(doing[r.Members[i].Activity], r.Members[i].String())
@@ -346,9 +375,9 @@ func (r *Report) reconcilingSummary() string {
 		text += " Partitions that are not being reassigned are still consumed."
 	}
 	if r.Began.IsZero() {
-		return "The group's assignment is incomplete. " + text
+		return []string{"The group's assignment is incomplete.", text}
 	}
-	return r.rebalanceSummary() + " " + text
+	return []string{r.rebalanceSummary(), text}
 }
 
 // rebalanceSummary returns a sentence that says how long the group has been rebalancing, and why.

@@ -168,7 +168,7 @@ func TestGroupExplanations(t *testing.T) {
 		"leaving after a handover or a failed adoption": {func(r *Report, _ time.Time) { r.Home, r.Reason = "vacating", ReasonHandover },
 			[]string{"(step: releasing the claim)."}},
 		"a handover has failed": {func(r *Report, _ time.Time) { r.MigrationError = "no response" },
-			[]string{"last migration failed: no response.", "to try again, run 'offset-sidecar handover orders --execute'"}},
+			[]string{"last migration failed: no response.", "to try again, run: 'offset-sidecar handover --execute orders'"}},
 		"migrating": {func(r *Report, _ time.Time) { r.Home, r.Awaits = "adopting", "2 members" }, []string{"migrating to the sidecars (step: adopting). The migration is waiting for 2 members."}},
 	} {
 		got := reported(c.change)

@@ -10,8 +10,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
 // A record that makes its consumer crash or hang shows as an offset that does not advance while members come and go.
@@ -32,8 +32,8 @@ func (r *Report) checkFailures(p *problems) {
 	if r.Direct {
 		how = "been replaced at least " + formatTimes(worst.total) + ", as in a crash loop,"
 	}
-	r.adviseOnBadRecord(failing, p.add(fmt.Sprintf(
-		"Consumers have %s without making progress. The failure is at or after %s.", how, offsetNames(failing))))
+	r.adviseOnBadRecord(failing, p.add("Consumers have "+how+" without making progress.",
+		"The failure is at or after "+offsetNames(failing)+"."))
 }
 
 // checkFailedStarts reports members that come and go before the group's first commit, when no offset can be stuck.
@@ -72,7 +72,7 @@ func (r *Report) hasOnlyEmptyLogs() bool {
 
 // checkStall reports assigned partitions whose offsets are overdue. It does not wait until they count as stalled.
 func (r *Report) checkStall(p *problems) {
-	stalled, since := r.partitionsWithStatus(diagnosis.StatusStalled), r.StatusSince
+	stalled, since := r.partitionsWithStatus(health.StatusStalled), r.StatusSince
 	verdict := "The group is stalled on %d of %s."
 	if len(stalled) == 0 {
 		verdict, since = "The group has stopped advancing in %d of %s.", r.Now
@@ -85,17 +85,18 @@ func (r *Report) checkStall(p *problems) {
 	if failing, _ := r.failingPartitions(); len(stalled) == 0 || slices.Contains(failing, stalled[0]) {
 		return
 	}
-	owner, who := r.ownerOf(stalled[0]), ""
+
+	details := []string{fmt.Sprintf("Records have been waiting for %s, so a consumer is slow or stuck at or after %s "+
+		"(with automatic commits, perhaps just before).", r.formatStopped(stalled[0], since), offsetNames(stalled))}
+	owner := r.ownerOf(stalled[0])
 	if owner != nil {
-		who = fmt.Sprintf(" %s is assigned to %s.", partitionName(stalled[0]), owner)
+		details = append(details, fmt.Sprintf("%s is assigned to %s.", partitionName(stalled[0]), owner))
 	}
 	if age := stalled[0].Behind; age != nil && r.isUndated(stalled[0]) {
-		who += " Its oldest unread record was written " + formatSeconds(*age) + " ago."
+		details = append(details, "Its oldest unread record was written "+formatSeconds(*age)+" ago.")
 	}
-	add := p.add(fmt.Sprintf(verdict+" Records have been waiting for %s, so a consumer is slow or stuck at or after %s "+
-		"(with automatic commits, perhaps just before).%s",
-		len(stalled), phrase.Quantity(len(r.Offsets), "partition"), r.formatStopped(stalled[0], since),
-		offsetNames(stalled), who))
+
+	add := p.add(fmt.Sprintf(verdict, len(stalled), phrase.Quantity(len(r.Offsets), "partition")), details...)
 	if r.memberLackedACL(stalled[0]) {
 		add("%s was recently rejected for a missing ACL: grant the ACL if you have not, "+
 			"and restart the consumer if it does not resume", owner)
@@ -107,8 +108,8 @@ func (r *Report) checkStall(p *problems) {
 // checkOpenTransactions reports partitions in which a producer keeps the group from reading.
 func (r *Report) checkOpenTransactions(p *problems) {
 	if all := r.stuckWith(lag.OpenTransaction); len(all) > 0 {
-		p.add("The group is waiting for a producer's open transaction, at or after "+offsetNames(all)+".")(
-			"if it does not end, find it with kafka-transactions.sh find-hanging --topic %s", all[0].Topic)
+		add := p.add("The group is waiting for a producer's open transaction, at or after " + offsetNames(all) + ".")
+		add("if it does not end, find it with").with(transactionsTool.With("find-hanging", "--topic", all[0].Topic))
 	}
 }
 
@@ -171,7 +172,7 @@ func (f failures) areRepeated() bool {
 // failingPartitions returns the partitions in which consumers keep failing, and the most failures in any of them.
 func (r *Report) failingPartitions() (failing []*group.OffsetDescription, worst failures) {
 	// Consumers that have stayed away for longer than any restart takes are stopped.
-	if r.Direct && len(r.Members) == 0 && !isCrashing(r.Activity) {
+	if r.Direct && len(r.Members) == 0 && !r.Activity.IsCrashing() {
 		return nil, worst
 	}
 
@@ -267,29 +268,4 @@ func (r *Report) failuresSince(then time.Time) (f failures) {
 		joined = joined || restarted || c.Why == group.Joined
 	}
 	return f
-}
-
-// adviseOnBadRecord adds the steps for offsets at which a record may block the group, safest first. The operator has to
-// fill in what is not known, so that no command skips a good record if it is pasted.
-func (r *Report) adviseOnBadRecord(suspects []*group.OffsetDescription, add adviceFunc) {
-	id, topic := phrase.GroupArgs(r.Group), fmt.Sprintf("%s:%d", suspects[0].Topic, suspects[0].Partition)
-	if slices.ContainsFunc(suspects, func(o *group.OffsetDescription) bool { return o.Topic != suspects[0].Topic }) {
-		topic = "TOPIC:PARTITION"
-	} else if len(suspects) > 1 {
-		topic = suspects[0].Topic + ":PARTITION"
-	}
-	add("find the record, with the consumer's log: '%s'", r.peekCommand(suspects))
-	if r.Direct && !isCrashing(r.Activity) {
-		add("if its consumer hangs, restart it")
-	}
-	stop, live := "stop the consumers and ", ""
-	if r.followsLiveSeeks() {
-		stop, live = "", " --live"
-	}
-	if r.followsLiveSeeks() && !quirks.FrameworkWithAssignor(r.Protocol).ChecksAssignment {
-		add("pause its partition, which loses nothing; if its consumer hangs, restart it meanwhile: "+
-			"'%s --topic %s --execute %s'", r.groupsCommand("pause"), topic, id)
-	}
-	add("if it can never be processed, %spreview a skip to the offset after it: "+
-		"'%s --topic %s --to OFFSET%s %s'", stop, r.groupsCommand("seek"), topic, live, id)
 }

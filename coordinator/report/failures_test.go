@@ -33,7 +33,7 @@ func stalledAfterDenial(client, host, owner string) func(*Report, time.Time) {
 
 func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 	const left, joined, restarted = group.Left, group.Joined, group.MemberRestarted
-	skip := []string{"at or after offset 7 of t-0", "groups peek orders", "--to OFFSET --live orders"}
+	skip := []string{"at or after offset 7 of t-0", "groups peek orders", "--to '<OFFSET>' --live orders"}
 	restart := []string{"restart the consumer"}
 	suggested := func(change func(*Report), reasons ...group.RebalanceReason) explanationCase {
 		return explanationCase{withCauses(change, reasons...), "moving", skip, []string{"is healthy"}}

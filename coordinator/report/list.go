@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // List is a summary of all groups.
@@ -40,58 +40,41 @@ type GroupSummary struct {
 	LastRebalance time.Time `json:"last_rebalance,omitzero"`
 	Lag           *int64    `json:"lag"`            // total across partitions, in records; null if unknown
 	Behind        *float64  `json:"behind_seconds"` // the largest lag of any partition, in seconds
-	Status        string    `json:"status"`         // as in a Report
+	Status        string    `json:"status"`         // the group's status; empty if not known yet
+	Progress      string    `json:"progress"`       // the status of its worst partition
 	StatusSince   time.Time `json:"status_since,omitzero"`
 	Refused       *Refusal  `json:"refused,omitempty"`    // the last refusal, if it needs attention
 	Unmirrored    string    `json:"unmirrored,omitempty"` // why its offsets do not reach the upstream cluster
 
-	Activity *tracing.GroupActivity `json:"activity,omitempty"`
+	Activity *health.Activity `json:"activity,omitempty"`
 
 	SidecarCluster string `json:"sidecar_cluster,omitempty"` // as in a Report
 
 	pauses group.Pauses
 }
 
-// troubles lists the results of Trouble, worst last. The dashboard has the same list.
-var troubles = [...]string{
-	"", "idle", "moving", "paused", "unmirrored", "behind", "uncommitted", "unread", "stalled", "refused", "crashing",
-}
-
 // NotKnown is how the commands and the dashboard show an empty status.
 const NotKnown = "not known yet"
 
-// Trouble returns the status to show to people: the group's own, or "refused", "crashing" or "unmirrored".
-func (e *GroupSummary) Trouble() string {
-	switch {
-	case e.Refused != nil:
-		return "refused"
-	case isCrashing(e.Activity):
-		return "crashing"
-	case e.Unmirrored != "" && diagnosis.StatusOf(e.Status) < diagnosis.StatusBehind:
-		return "unmirrored"
-	}
-	return e.Status
-}
-
-// Severity ranks the group for sorting. Higher is worse.
-func (e *GroupSummary) Severity() int { return max(0, slices.Index(troubles[:], e.Trouble())) }
-
-// WorstFirst orders groups by severity. Those with a backlog but no other trouble come before the healthy ones, the
+// WorstFirst orders groups by status. Those with a backlog but no other trouble come before the healthy ones, the
 // largest backlog first. The dashboard has the same order.
 func WorstFirst(a, b *GroupSummary) int {
-	healthy := slices.Index(troubles[:], diagnosis.StatusMoving.String())
-	severityA, severityB := a.Severity(), b.Severity()
-	bySeverity := cmp.Compare(severityB, severityA)
-	if severityA > healthy || severityB > healthy {
-		return bySeverity
+	statusA, statusB := health.StatusOf(a.Status), health.StatusOf(b.Status)
+	byStatus := cmp.Compare(statusB, statusA)
+	if max(statusA, statusB) > health.StatusMoving {
+		return byStatus
 	}
-	return cmp.Or(cmp.Compare(b.backlog(), a.backlog()), bySeverity)
+	return cmp.Or(cmp.Compare(b.backlog(), a.backlog()), byStatus)
 }
 
-// backlog returns the group's lag if it is far behind, and otherwise 0.
+// backlog returns the group's lag if it is far behind, or may be, and otherwise 0.
 func (e *GroupSummary) backlog() int64 {
 	isMeasured := e.Activity != nil && e.Activity.Backlog
-	hasBacklog := isMeasured || isUnjudgedBacklog(e.Status, e.Behind)
+
+	// A watch at a broker does not search for the age of a backlog. There, a claimed group never has a status.
+	isUndated := e.Status == "" && e.Behind == nil && e.SidecarCluster == ""
+
+	hasBacklog := isMeasured || isUndated || isUnjudgedBacklog(e.Status, e.Behind)
 	if !hasBacklog || e.Lag == nil {
 		return 0
 	}
@@ -118,7 +101,7 @@ const turnCapacity = 4000
 
 // Fill adds the groups to the list and reports whether it finished. It must not run on the event loop.
 func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHistory, refusals *RefusalHistory,
-	metrics *tracing.Metrics) bool {
+	scanned *health.Groups) bool {
 	groups := 0
 	loop.ReadState(func(s *group.State) { groups = s.Size().Groups })
 	all.Groups = make([]GroupSummary, 0, min(groups, turnCapacity)) // allocate off the loop
@@ -156,7 +139,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 		return false
 	}
 	all.truncate()
-	recent, owners := refusals.recent(time.Now()), map[string]string{}
+	recent, owners := refusals.Recent(time.Now()), map[string]string{}
 	loop.ReadState(func(*group.State) {
 		for id := range recent {
 			owners[id] = loop.Owner(id).String()
@@ -164,19 +147,20 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 	})
 	known += all.addRefused(recent, owners)
 	all.More = known - len(all.Groups)
-	all.addScan(metrics.Groups(), time.Now())
+	all.addScan(scanned, time.Now())
 	explainRebalances(all.Rebalances)
 	return true
 }
 
 // addScan adds the results of the last scan, which may be nil.
-func (all *List) addScan(scanned *tracing.Groups, now time.Time) {
+func (all *List) addScan(scanned *health.Groups, now time.Time) {
 	for i := range all.Groups {
 		summary := &all.Groups[i]
-		summary.addLag(findGroupMetrics(scanned, summary.Group))
+		summary.addLag(scanned.Find(summary.Group))
 		if isMeasuredAgain(summary.Status, summary.Behind, now.Sub(all.ActiveSince)) {
 			all.Measuring = true
 		}
+		summary.SetStatus()
 	}
 }
 
@@ -192,16 +176,6 @@ func lastRebalanceAt(s *group.State, g *group.Summary, history []group.Rebalance
 		return time.UnixMilli(at)
 	}
 	return time.Time{}
-}
-
-func whyUnmirrored(c ownership.Conflict) string {
-	switch {
-	case c.NoLogin:
-		return "the sidecar has no upstream login"
-	case c.Denied:
-		return "the sidecar lacks the Read ACL on the group"
-	}
-	return c.Trouble
 }
 
 // addRefused attaches recent refusals to their groups. It adds entries for groups that do not exist because all of
@@ -240,33 +214,29 @@ func (all *List) truncate() (last string) {
 	return all.Groups[len(all.Groups)-1].Group
 }
 
-// addLag adds the group's lag and status from the last scan, which is nil if that did not include the group.
-func (e *GroupSummary) addLag(scanned *tracing.Group) {
+// addLag adds the group's lag and progress from the last scan, which is nil if that did not include the group.
+func (e *GroupSummary) addLag(scanned *health.Group) {
 	if scanned == nil {
-		scanned = &tracing.Group{}
+		scanned = &health.Group{}
 	}
 
 	total, isKnown := scanned.Lag()
 	if isKnown {
-		behind := 0.0
-		for i := range scanned.Topics {
-			behind = max(behind, scanned.Topics[i].SecondsMax)
-		}
 		e.Lag = &total
-		e.Behind = &behind
+		e.Behind = new(scanned.SecondsBehind())
 	}
 	e.Activity = scanned.Activity
 
-	status := diagnosis.ReviseGroup(diagnosis.StatusOf(scanned.Status), diagnosis.GroupNews{
+	status := diagnosis.ReviseGroup(scanned.Progress, diagnosis.GroupNews{
 		Pause:      extentOf(e.pauses),
 		IsCaughtUp: isKnown && total == 0,
-		Members:    membersOf(e.State, e.Type, e.Activity),
+		Members:    diagnosis.MembersOf(e.State, e.Type, e.Activity.IsCrashing()),
 	})
 	e.Status = status.String()
-	if status == diagnosis.StatusPaused {
+	if status == health.StatusPaused {
 		e.StatusSince = e.pauses[0].Since
-	} else if status > diagnosis.StatusPaused {
-		e.StatusSince = scanned.StatusSince
+	} else if status > health.StatusPaused {
+		e.StatusSince = scanned.ProgressSince
 	}
 }
 

@@ -29,7 +29,7 @@ func isMeasuredAgain(status string, secondsBehind *float64, activeFor time.Durat
 // measuringSummary returns MeasuringNote if it applies to the group, or "".
 func (r *Report) measuringSummary() string {
 	for i := range r.Offsets {
-		if r.Status == "" && isMeasuredAgain(r.Offsets[i].Status, r.Offsets[i].Behind, r.Now.Sub(r.ActiveSince)) {
+		if r.Progress == "" && isMeasuredAgain(r.Offsets[i].Status, r.Offsets[i].Behind, r.Now.Sub(r.ActiveSince)) {
 			return MeasuringNote
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -37,10 +37,10 @@ func (r *Report) retriesCommit(m *group.MemberDescription) bool {
 // checkRebalance reports a rebalance in progress, and the members that delay it.
 func (r *Report) checkRebalance(p *problems) {
 	summary := r.progressSummary()
-	if summary == "" {
+	if summary == nil {
 		return
 	}
-	add := p.add(summary)
+	add := p.add(summary[0], summary[1:]...)
 	for i := range r.Members {
 		if m := &r.Members[i]; r.delaysRebalance(m) && !r.retriesCommit(m) {
 			add("%s polls too rarely and is delaying the rebalance: restart it if it hangs, or lower its "+
@@ -96,8 +96,8 @@ func (r *Report) unassignedMembers() (count int) {
 // checkUnassignedMembers reports the unassignedMembers, unless they already explain why the group is behind. The counts
 // do not determine the cause, which also depends on the assignor and on each member's subscription.
 func (r *Report) checkUnassignedMembers(p *problems) {
-	behind := r.partitionsWithStatus(diagnosis.StatusBehind)
-	isReported := r.Status == diagnosis.StatusBehind.String() && len(behind) > 0 && r.idleMembersBeside(behind[0]) > 0
+	behind := r.partitionsWithStatus(health.StatusBehind)
+	isReported := r.Progress == health.StatusBehind.String() && len(behind) > 0 && r.idleMembersBeside(behind[0]) > 0
 	unassigned := r.unassignedMembers()
 	if unassigned == 0 || isReported {
 		return
@@ -119,7 +119,7 @@ func (r *Report) checkUnassignedMembers(p *problems) {
 // checkPastRebalances reports members that have recently crashed, timed out or changed their subscription, until the
 // group has committed and been stable for a minute. Consumers may share a client id, so it counts for the whole group.
 func (r *Report) checkPastRebalances(p *problems) {
-	if r.State == "Stable" && r.ago(r.Since) >= time.Minute && (len(r.topicsCommittedSince(r.Since)) > 0 || r.Status == "idle") {
+	if r.State == "Stable" && r.ago(r.Since) >= time.Minute && (len(r.topicsCommittedSince(r.Since)) > 0 || r.Progress == "idle") {
 		return
 	}
 	resubscribed, slow := 0, (*group.MemberName)(nil)

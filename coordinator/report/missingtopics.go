@@ -87,9 +87,9 @@ func (r *Report) adviseOnMissing(add adviceFunc) {
 		text = "create the missing topics (" + phrase.ShortList(r.MissingTopics, ", ") + ") if they are still " +
 			"needed; if they exist, " + grant + "them"
 	}
-	if len(r.Members) == 0 {
-		text += "; if the group is no longer needed, delete it: '" + r.groupsCommand("delete") + " " +
-			phrase.ShellQuote(r.Group) + "'"
+	if len(r.Members) > 0 {
+		add("%s", text)
+		return
 	}
-	add("%s", text)
+	add("%s; if the group is no longer needed, delete it", text).with(r.Address.Groups("delete").ForGroups(r.Group))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -227,7 +228,7 @@ func (r *Report) checkTransactions(p *problems) {
 		if t := &u.Transactions[i]; t.isHanging(r.Now) {
 			// It may belong to another group that shares the partition of __consumer_offsets.
 			add := p.add("A hanging transaction may be blocking " + formatAssignment(u.Partitions) + ".")
-			add("%s", t.abortHint(r.ago(t.Since), u.Log))
+			t.adviseAbort(r.ago(t.Since), u.Log, add)
 		}
 	}
 }
@@ -263,22 +264,27 @@ func (r *Report) explainTransactions() {
 	}
 }
 
-// abortHint returns instructions for ending a hanging transaction.
-func (t *Transaction) abortHint(age time.Duration, partition int32) string {
-	const tool = "kafka-transactions.sh --bootstrap-server HOST:PORT "
-	text := fmt.Sprintf("%s is hanging: it has been open for %v, longer than the transaction timeout. ", t, age)
+var (
+	brokerAddress    = phrase.NewPlaceholder("BROKER", "the HOST:PORT of an upstream broker")
+	transactionsTool = phrase.Command{Args: []string{"kafka-transactions.sh"}}.
+				WithPlaceholder("--bootstrap-server", brokerAddress)
+)
+
+// adviseAbort adds the step that ends a hanging transaction.
+func (t *Transaction) adviseAbort(age time.Duration, partition int32, add adviceFunc) {
+	text := fmt.Sprintf("%s is hanging: it has been open for %v, longer than the transaction timeout.", t, age)
+	log := []string{"--topic", group.OffsetsTopic, "--partition", fmt.Sprint(partition)}
 	switch {
 	// The outcome is decided, so aborting one partition would break atomicity.
 	case strings.HasPrefix(t.State, "Prepare"):
-		return text + "Its outcome is decided, but some brokers have not acknowledged it: check that all brokers are up"
+		add("%s Its outcome is decided, but some brokers have not acknowledged it: check that all brokers are up", text)
 	case t.ID != "":
-		return text + "To end it, restart its producer or run: " + tool +
-			"forceTerminateTransaction --transactionalId '" +
-			strings.ReplaceAll(group.Sanitize(t.ID), "'", `'\''`) + "'" // quoted for pasting into a shell
+		add("%s To end it, restart its producer or run", text).
+			with(transactionsTool.With("forceTerminateTransaction", "--transactionalId", t.ID))
 	case t.StartOffset != nil:
-		return text + fmt.Sprintf("To abort it, run this directly against the upstream cluster: "+
-			"%sabort --topic %s --partition %d --start-offset %d", tool, group.OffsetsTopic, partition, *t.StartOffset)
+		add("%s To abort it, run", text).
+			with(transactionsTool.With("abort").With(log...).With("--start-offset", fmt.Sprint(*t.StartOffset)))
+	default:
+		add("%s To find it, run", text).with(transactionsTool.With("find-hanging").With(log...))
 	}
-	return text + fmt.Sprintf("To find it, run this directly against the upstream cluster: "+
-		"%sfind-hanging --topic %s --partition %d", tool, group.OffsetsTopic, partition)
 }

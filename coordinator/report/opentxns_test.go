@@ -14,7 +14,9 @@ import (
 // The transactional ID comes from a client and may contain anything.
 func TestAbortCommandIsShellQuoted(t *testing.T) {
 	hanging := &Transaction{ID: "it's; reboot"}
-	if hint := hanging.abortHint(time.Hour, 7); !strings.HasSuffix(hint, `--transactionalId 'it'\''s; reboot'`) {
+	var p problem
+	hanging.adviseAbort(time.Hour, 7, p.advise)
+	if hint := p.steps[0].Line; !strings.HasSuffix(hint, `--transactionalId 'it'\''s; reboot'`) {
 		t.Error(hint)
 	}
 }

@@ -15,7 +15,7 @@ func TestOutOfRangeOffsetsAreReported(t *testing.T) {
 		want        []string // empty if there is no problem
 	}{
 		"deleted":           {0, 100, 900, []string{"Records in t-0 were deleted before the group consumed them: its committed offset is 100, but the log now starts at 500.", "retention.ms"}},
-		"beyond the end":    {0, 5000, 900, []string{"The committed offset for t-0 is out of range: it is 5,000, but the log ends at 900.", "groups seek orders --topic t:0 --to latest --live'"}},
+		"beyond the end":    {0, 5000, 900, []string{"The committed offset for t-0 is out of range: it is 5,000, but the log ends at 900.", "groups seek --topic t:0 --to latest --live orders'"}},
 		"at the end":        {0, 900, 900, nil},
 		"no start is known": {1, 0, 900, nil},
 		"nothing committed": {0, -1, 900, nil},

@@ -22,14 +22,10 @@ func (r *Report) checkOverwrite(p *problems) {
 		for _, m := range e.Moves {
 			moves = append(moves, fmt.Sprintf("%s from %d to %d", phrase.Partition(m.Topic, m.Partition), m.From, m.To))
 		}
-		flags := "--to " + lag.BeforeSeek(&e).UTC().Format("2006-01-02T15:04:05.000Z")
-		if len(r.Members) > 0 && r.followsLiveSeeks() {
-			flags += " --live"
-		}
-		p.add(fmt.Sprintf("The sidecars replaced upstream offsets that they have no record of writing, %s ago: %s.",
-			r.formatSince(e.At), phrase.ShortList(moves, ", ")))(
-			"to restore the upstream offsets, start with '%s %s %s'",
-			r.groupsCommand("undo"), flags, phrase.GroupArgs(r.Group))
+		undo := r.Address.Groups("undo").With("--to", phrase.TimeArg(lag.BeforeSeek(&e).UTC())).With(r.liveFlag()...)
+		add := p.add(fmt.Sprintf("The sidecars replaced upstream offsets that they have no record of writing, %s ago: %s.",
+			r.formatSince(e.At), phrase.ShortList(moves, ", ")))
+		add("to restore the upstream offsets, start with").with(undo.ForGroups(r.Group))
 	}
 }
 

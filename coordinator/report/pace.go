@@ -8,9 +8,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // checkBacklog reports a group that is far behind, but is not known to be losing ground.
@@ -22,10 +21,15 @@ func (r *Report) checkBacklog(p *problems) {
 		return cmp.Compare(totalLag(&a), totalLag(&b))
 	})
 
-	status := diagnosis.StatusOf(r.Status)
-	isBeingMeasured := status == diagnosis.StatusUnknown && r.State == "Stable"
-	isConsuming := status == diagnosis.StatusMoving || isBeingMeasured
+	status := health.StatusOf(r.Progress)
+	isBeingMeasured := status == health.StatusUnknown && r.State == "Stable"
+	isConsuming := status == health.StatusMoving || isBeingMeasured
 	if !isConsuming || totalLag(&worst) == 0 {
+		return
+	}
+
+	if hot := r.hotPartitions(); len(hot) > 0 && !r.catchesUpSoon() {
+		r.reportHotPartitions(hot, p)
 		return
 	}
 
@@ -42,7 +46,7 @@ func (r *Report) checkBacklog(p *problems) {
 		}
 		outlook = "is not catching up"
 	}
-	add := p.add("The group has a backlog" + r.rewindClause() + ", and " + outlook + ". " + r.paceSummary(&worst))
+	add := p.add("The group has a backlog"+r.rewindClause()+", and "+outlook+".", r.paceSummary(&worst))
 	r.adviseBackfill(add)
 }
 
@@ -58,18 +62,20 @@ func (r *Report) adviseBackfill(add adviceFunc) {
 	for i := range r.Offsets {
 		unread += totalLag(&r.Offsets[i])
 	}
-	catchUp := cmp.Or(r.Activity, &tracing.GroupActivity{}).CatchUpSeconds
-	catchesUpSoon := catchUp > 0 && catchUp < minBackfillSeconds
-	if unread >= minBackfillRecords && !catchesUpSoon {
+	if unread >= minBackfillRecords && !r.catchesUpSoon() {
 		add("if the records' order does not matter, the group can read new ones first while extra workers " +
 			"backfill the rest; if each key must stay in order, stop the group and use 'backfill --by-key', " +
 			"which also spreads a hot partition: " + phrase.SeeHelp("backfill", "docs/guides/backfill.md"))
 	}
 }
 
-// paceSummary returns a group's rates, and either the time to catch up or whether more consumers could help with o.
-func (r *Report) paceSummary(o *group.OffsetDescription) string {
-	a, text := cmp.Or(r.Activity, &tracing.GroupActivity{}), "Its rates are "+NotKnown+"."
+func (r *Report) catchesUpSoon() bool {
+	return r.Activity != nil && r.Activity.CatchUpSeconds > 0 && r.Activity.CatchUpSeconds < minBackfillSeconds
+}
+
+// ratesSummary returns a group's rates, how far it is behind, and the time to catch up if it will.
+func (r *Report) ratesSummary() string {
+	a, text := cmp.Or(r.Activity, &health.Activity{}), "Its rates are "+NotKnown+"."
 	if a.Rates != nil {
 		text = fmt.Sprintf("It consumes %s records a second, while %s arrive.",
 			formatRate(a.Rates.Consumed), formatRate(a.Rates.Produced))
@@ -81,10 +87,17 @@ func (r *Report) paceSummary(o *group.OffsetDescription) string {
 	if behind > 0 {
 		text += " It is " + formatSeconds(behind) + " behind."
 	}
+	if a.CatchUpSeconds > 0 {
+		text += " At these rates, it will catch up in about " + formatSeconds(a.CatchUpSeconds) + "."
+	}
+	return text
+}
+
+// paceSummary returns the ratesSummary and, unless the group will catch up, whether more consumers could help with o.
+func (r *Report) paceSummary(o *group.OffsetDescription) string {
+	text := r.ratesSummary()
 	switch {
-	case a.CatchUpSeconds > 0:
-		return text + " At these rates, it will catch up in about " + formatSeconds(a.CatchUpSeconds) + "."
-	case r.ownerOf(o) == nil:
+	case r.Activity != nil && r.Activity.CatchUpSeconds > 0, r.ownerOf(o) == nil:
 		return text
 	case r.idleMembersBeside(o) > 0:
 		return text + " More consumers would not help while some are idle."
@@ -99,7 +112,7 @@ func (r *Report) sharesItsMember(o *group.OffsetDescription) bool {
 	owner := r.ownerOf(o)
 	return slices.ContainsFunc(r.Offsets, func(other group.OffsetDescription) bool {
 		isOther := other.Topic != o.Topic || other.Partition != o.Partition
-		return isOther && other.Status != diagnosis.StatusIdle.String() && cmp.Or(r.ownerOf(&other), owner) == owner
+		return isOther && other.Status != health.StatusIdle.String() && cmp.Or(r.ownerOf(&other), owner) == owner
 	})
 }
 
@@ -114,7 +127,7 @@ func (r *Report) idleMembersBeside(o *group.OffsetDescription) int {
 // lastRecordSummary explains a lag of one that does not count as a stall, or returns "".
 func (r *Report) lastRecordSummary() string {
 	all := slices.DeleteFunc(r.stuckWith(lag.LastRecord), func(o *group.OffsetDescription) bool {
-		return o.Status != diagnosis.StatusIdle.String()
+		return o.Status != health.StatusIdle.String()
 	})
 	if len(all) == 0 {
 		return ""
@@ -124,7 +137,7 @@ func (r *Report) lastRecordSummary() string {
 }
 
 // LagNote returns a sentence that says what a group's total lag leaves out, or "". a may be nil.
-func LagNote(a *tracing.GroupActivity) string {
+func LagNote(a *health.Activity) string {
 	if a == nil || a.Uncommitted.Partitions == 0 {
 		return ""
 	}

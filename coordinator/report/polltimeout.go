@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // A client whose application does not poll within max.poll.interval.ms leaves its group and rejoins on the next poll.
@@ -13,12 +13,10 @@ import (
 
 // CheckPollTimeoutGuess discards the guess that a member left because of a poll timeout, unless records have been
 // waiting for at least half of its poll interval.
-func CheckPollTimeoutGuess(r *group.Rebalance, lastScan *tracing.Groups) {
+func CheckPollTimeoutGuess(r *group.Rebalance, lastScan *health.Groups) {
 	waited := 0.0
-	if groupMetrics := findGroupMetrics(lastScan, r.Group); groupMetrics != nil {
-		for i := range groupMetrics.Topics {
-			waited = max(waited, groupMetrics.Topics[i].SecondsMax)
-		}
+	if scanned := lastScan.Find(r.Group); scanned != nil {
+		waited = scanned.SecondsBehind()
 	}
 	for i := range r.Causes {
 		for j := range r.Causes[i].Members {

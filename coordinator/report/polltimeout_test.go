@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // A consumer that is closed after an hour without records has not committed for a long time either, but did not time
@@ -16,9 +16,9 @@ func TestPollTimeoutIsAssumedOnlyIfRecordsWereWaiting(t *testing.T) {
 		waited float64 // seconds, or -1 if unknown
 		late   bool
 	}{{"", 200, true}, {"", 3, false}, {"", 0, false}, {"", -1, false}, {"consumer poll timeout has expired.", -1, true}} {
-		var lastScan *tracing.Groups
+		var lastScan *health.Groups
 		if test.waited >= 0 {
-			lastScan = &tracing.Groups{Groups: []tracing.Group{{Name: "g", Topics: []tracing.GroupTopic{{Name: "t"}, {Name: "u", SecondsMax: test.waited}}}}}
+			lastScan = &health.Groups{Groups: []health.Group{{Name: "g", Topics: []health.GroupTopic{{Name: "t"}, {Name: "u", SecondsMax: test.waited}}}}}
 		}
 		r := group.Rebalance{
 			Group:  "g",

@@ -7,39 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
-
-// problem is something that keeps a group from being healthy.
-type problem struct {
-	summary  string   // one or more sentences
-	evidence string   // for a summary of one sentence
-	advice   []string // suggested fixes
-}
-
-// problems lists a group's problems, worst first. Both the summary and the advice are built from it, so they cannot
-// disagree about whether the group is healthy.
-type problems []problem
-
-// adviceFunc adds a suggested fix to a problem.
-type adviceFunc func(format string, args ...any)
-
-// add records a problem, unless one with the same summary exists, and returns the function that adds advice to it.
-func (p *problems) add(summary string) adviceFunc {
-	i := slices.IndexFunc(*p, func(other problem) bool { return other.summary == summary })
-	if i < 0 {
-		i = len(*p)
-		*p = append(*p, problem{summary: summary})
-	}
-	return func(format string, args ...any) {
-		(*p)[i].advice = append((*p)[i].advice, fmt.Sprintf(format, args...))
-	}
-}
-
-// groupsCommand returns the start of a 'groups' subcommand, for advice.
-func (r *Report) groupsCommand(name string) string {
-	return "offset-sidecar groups " + name + r.AddressFlags
-}
 
 // findProblems runs all checks. Their order is the order of severity. impaired reports whether a problem may keep the
 // group from consuming.
@@ -55,8 +23,8 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 			"free some space in its data directory, or restart it if its log says that the directory is gone: " +
 				"'offset-sidecar members' shows which sidecar is active")
 	}
-	if r.Outage != "" {
-		p.add(r.Outage)
+	if len(r.Outage) > 0 {
+		p.add(r.Outage[0], r.Outage[1:]...)
 	}
 	r.checkMigration(&p)
 	r.checkTransactionalAccess(&p)
@@ -89,10 +57,10 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	if r.MigrationError != "" {
 		add := p.add("The group's last migration failed: " + strings.TrimSuffix(r.MigrationError, ".") + ".")
 		if r.Reason == ReasonMembers {
-			add("the sidecars try again every %.0f minutes; to try now, run 'offset-sidecar adopt %s --execute'",
-				ownership.DeniedFor.Minutes(), phrase.ShellQuote(r.Group))
+			add("the sidecars try again every %.0f minutes; to try now, run", ownership.DeniedFor.Minutes()).
+				with(r.migrate("adopt"))
 		} else if r.isLocal() {
-			add("to try again, run 'offset-sidecar handover %s --execute'", phrase.ShellQuote(r.Group))
+			add("to try again, run").with(r.migrate("handover"))
 		}
 	}
 	if r.UpstreamError != "" {
@@ -116,43 +84,49 @@ func (r *Report) describesUpstream() bool {
 	return r.isUpstream() || r.Home == ownership.Adopting.String() || r.Home == ownership.Vacating.String()
 }
 
-// conflictSummary returns why the sidecars do not serve the group, or "" if they serve or relay it.
-func (r *Report) conflictSummary() string {
+// conflictSummary returns why the sidecars do not serve the group. verdict is "" if they serve or relay it.
+func (r *Report) conflictSummary() (verdict, detail string) {
 	switch {
 	case r.Held:
-		return fmt.Sprintf("Other sidecars have claimed this group in the upstream cluster. Either they belong to "+
-			"another sidecar cluster, or they were killed and lost their data, in which case their claim expires "+
-			"at most %v after they stopped.", ownership.ClaimSession)
+		return "Other sidecars have claimed this group in the upstream cluster.",
+			fmt.Sprintf("Either they belong to another sidecar cluster, or they were killed and lost their data, "+
+				"in which case their claim expires at most %v after they stopped.", ownership.ClaimSession)
 	case !r.isLocal():
-		return ""
+		return "", ""
 	case r.Refused != "":
-		return "Consumers cannot join this group through a sidecar: " + r.Refused + "."
+		return "Consumers cannot join this group through a sidecar: " + r.Refused + ".", ""
 	case r.Occupied:
-		return "The group has members that bypass the sidecars and connect directly to the upstream cluster. The " +
-			"sidecars will not serve it until they leave, because two consumers could get the same partition."
+		return "The group has members that bypass the sidecars and connect directly to the upstream cluster.",
+			"The sidecars will not serve it until they leave, because two consumers could get the same partition."
 	case r.UsedBy != "":
 		return "The group's consumers connect directly to the upstream cluster, so the offsets in the sidecars may " +
-			"be outdated."
+			"be outdated.", ""
 	case r.Waiting:
-		return "The sidecars cannot serve this group yet."
+		return "The sidecars cannot serve this group yet.", ""
 	}
-	return ""
+	return "", ""
+}
+
+func (r *Report) hasConflict() bool {
+	verdict, _ := r.conflictSummary()
+	return verdict != ""
 }
 
 // checkConflict reports a group that the sidecars do not serve.
 func (r *Report) checkConflict(p *problems) {
-	summary := r.conflictSummary()
-	if summary == "" {
+	verdict, detail := r.conflictSummary()
+	if verdict == "" {
 		return
 	}
+	details := []string{detail}
 	if r.UsedBy != "" {
-		summary += " Its upstream members are " + r.UsedBy + "."
+		details = append(details, "Its upstream members are "+r.UsedBy+".")
 	}
 	if !r.SeenAt.IsZero() && r.ago(r.SeenAt) >= ownership.ClaimSession {
-		summary += " They were last seen upstream " + r.formatSince(r.SeenAt) +
-			" ago; the sidecars check again when a client uses the group."
+		details = append(details, "They were last seen upstream "+r.formatSince(r.SeenAt)+
+			" ago; the sidecars check again when a client uses the group.")
 	}
-	add := p.add(summary)
+	add := p.add(verdict, details...)
 	r.adviseOnDirectMembers(add)
 	if r.HeldBy != "" {
 		add("the claim is held by %s", r.HeldBy)
@@ -168,8 +142,8 @@ func (r *Report) checkConflict(p *problems) {
 // adviseOnDirectMembers adds advice if the group has members that bypass the sidecars.
 func (r *Report) adviseOnDirectMembers(add adviceFunc) {
 	if r.Occupied && !r.Held {
-		add("stop the consumers that connect to the upstream cluster directly, or migrate them one at a time: "+
-			"start with 'offset-sidecar adopt --check %s'", phrase.ShellQuote(r.Group))
+		add("stop the consumers that connect to the upstream cluster directly, or migrate them one at a time, " +
+			"starting with").with(r.Address.Migration("adopt").With("--check").ForGroups(r.Group))
 	}
 }
 
@@ -178,12 +152,15 @@ func (r *Report) checkMigration(p *problems) {
 	if r.isLocal() || r.isUpstream() {
 		return
 	}
-	add := p.add(r.migrationSummary())
+	awaits := ""
+	if r.Awaits != "" {
+		awaits = "The migration is waiting for " + r.Awaits + "."
+	}
+	add := p.add(r.migrationSummary(), awaits)
 	r.adviseOnDirectMembers(add)
 	if r.Home == ownership.Adopting.String() && r.Awaits != "" && r.Awaits != ownership.AwaitsUpstream {
-		add("members that have left the upstream group read nothing until the remaining members leave it too; "+
-			"stop any that connect directly, or connect them to a sidecar; "+
-			"to cancel, run 'offset-sidecar handover %s --execute'", phrase.ShellQuote(r.Group))
+		add("members that have left the upstream group read nothing until the remaining members leave it too; " +
+			"stop any that connect directly, or connect them to a sidecar; to cancel, run").with(r.migrate("handover"))
 	}
 }
 
@@ -205,11 +182,11 @@ func (r *Report) checkTransactionalAccess(p *problems) {
 
 // checkMirroring reports offsets that do not reach the upstream cluster.
 func (r *Report) checkMirroring(p *problems) {
-	if r.Trouble != "" && r.conflictSummary() == "" {
+	if r.Trouble != "" && !r.hasConflict() {
 		add := p.add("The group's offsets are not in sync with the upstream cluster.")
 		add("%s", r.Trouble)
 	}
-	if r.Unprotected != "" && !r.Denied && r.conflictSummary() == "" {
+	if r.Unprotected != "" && !r.Denied && !r.hasConflict() {
 		add := p.add("The group is not claimed upstream, so a consumer that bypasses the sidecars could read the " +
 			"same partitions.")
 		if r.Trouble == "" {
@@ -229,13 +206,11 @@ func (r *Report) checkMirroring(p *problems) {
 	}
 }
 
-// summarize returns the problems, followed by the group's state.
-func (r *Report) summarize(all problems) string {
-	var sentences []string
+// summarize returns the sentences for the problems, followed by those for the group's state.
+func (r *Report) summarize(all problems) (sentences []string) {
 	for _, p := range all {
-		sentences = append(sentences, p.summary)
+		sentences = append(append(sentences, p.verdict), p.details...)
 	}
-	sentences = append(sentences, r.stateSummary(len(all) == 0), r.notStartedSummary(), r.seekSummary(),
-		r.lastRecordSummary(), LagNote(r.Activity), r.exclusiveSummary(), r.measuringSummary())
-	return strings.Join(slices.DeleteFunc(sentences, func(s string) bool { return s == "" }), " ")
+	return withoutEmpty(slices.Concat(sentences, r.stateSummary(len(all) == 0), r.notStartedSummary(), r.seekSummary(),
+		[]string{r.lastRecordSummary(), LagNote(r.Activity), r.exclusiveSummary(), r.measuringSummary()}))
 }

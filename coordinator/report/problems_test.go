@@ -21,7 +21,7 @@ var problemCases = []problemCase{
 	{"held", "Other sidecars have claimed", func(r *Report, _ time.Time) { r.Held, r.Occupied = true, true }},
 	{"refused", "Consumers cannot join", func(r *Report, _ time.Time) { r.Refused = "it is a share group" }},
 	{"occupied", "The group has members that bypass", func(r *Report, _ time.Time) { r.Occupied = true }},
-	{"outage", "Kafka is down", func(r *Report, _ time.Time) { r.Outage = "Kafka is down." }},
+	{"outage", "Kafka is down", func(r *Report, _ time.Time) { r.Outage = []string{"Kafka is down."} }},
 	{"stalled migration", "The group is migrating", func(r *Report, _ time.Time) {
 		if r.Refused == "" && !r.Occupied { // these conflicts only block a group that the sidecars own
 			r.Home, r.Awaits = "adopting", "2 members"

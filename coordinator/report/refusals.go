@@ -10,7 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -106,22 +106,29 @@ func (h *RefusalHistory) Of(id string) []Refusal {
 	return append([]Refusal{}, h.byGroup[id]...)
 }
 
-// recent returns each group's last refusal that needs an operator's attention. It ignores the one or two refusals that
-// a replaced process or a badly timed tool causes.
-func (h *RefusalHistory) recent(now time.Time) map[string]Refusal {
+// Recent returns the lastSerious refusal of each group that has one.
+func (h *RefusalHistory) Recent(now time.Time) map[string]Refusal {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	recent := map[string]Refusal{}
 	for id, history := range h.byGroup {
-		for _, f := range slices.Backward(history) {
-			transient := f.Reason == group.RejectInstanceID || f.Reason == group.RejectNonMember
-			if f.needsAttention(now) && (f.Count >= repeatThreshold || !transient) {
-				recent[id] = f
-				break
-			}
+		if f := lastSerious(history, now); f != nil {
+			recent[id] = *f
 		}
 	}
 	return recent
+}
+
+// lastSerious returns a group's last refusal that needs an operator's attention, or nil. It ignores the one or two
+// refusals that a replaced process or a badly timed tool causes.
+func lastSerious(history []Refusal, now time.Time) *Refusal {
+	for _, f := range slices.Backward(history) {
+		transient := f.Reason == group.RejectInstanceID || f.Reason == group.RejectNonMember
+		if f.needsAttention(now) && (f.Count >= repeatThreshold || !transient) {
+			return &f
+		}
+	}
+	return nil
 }
 
 // needsAttention reports whether an operator should act on the refusal. A member that lost its place simply rejoins, so
@@ -151,7 +158,8 @@ func byTime(a, b Refusal) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.
 
 // MergeRefusals merges another sidecar's refusals into the active sidecar's list.
 func (all *List) MergeRefusals(h *RefusalHistory) {
-	all.addRefused(h.recent(time.Now()), nil)
+	all.addRefused(h.Recent(time.Now()), nil)
+	all.SetStatuses()
 	all.Refusals = append(all.Refusals, h.Latest()...)
 	slices.SortStableFunc(all.Refusals, byTime)
 	all.Refusals = all.Refusals[max(0, len(all.Refusals)-maxRefusals):]
@@ -168,7 +176,7 @@ func (r *Report) AddRefusals(more []Refusal) {
 func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 	var add adviceFunc
 	explained := map[group.RejectReason]bool{}
-	if r.conflictSummary() != "" {
+	if r.hasConflict() {
 		explained[group.RejectUpstreamMembers] = r.Occupied
 		explained[group.RejectGroupType] = r.Refused != ""
 	} else if len(r.Members) > 0 {
@@ -200,7 +208,7 @@ func (r *Report) hasOutlived(f Refusal) bool {
 	hasEnded := r.Now.Sub(f.At) >= retryWindow || slices.ContainsFunc(r.Events, isLaterCommand)
 
 	// Kafka does not report when a relayed group has committed.
-	isRelayedAndMoving := r.describesUpstream() && r.Status == diagnosis.StatusMoving.String()
+	isRelayedAndMoving := r.describesUpstream() && r.Progress == health.StatusMoving.String()
 	hasContinued := isRelayedAndMoving || len(r.topicsCommittedSince(f.At)) > 0
 	return hasEnded && hasContinued && !r.blocksTransactions(f)
 }
@@ -294,6 +302,11 @@ func (f *Refusal) Who() string {
 // Summary returns who was rejected, how often and why.
 func (f *Refusal) Summary() string {
 	return fmt.Sprintf("%s, %s: %s", f.Who(), formatTimes(f.Count), f.Why)
+}
+
+// rejected returns a clause that says who was rejected, and how often.
+func (f *Refusal) rejected() string {
+	return fmt.Sprintf("a request from %s was rejected %s", f.Who(), formatTimes(f.Count))
 }
 
 // String returns the refusal as a sentence, including the hint.

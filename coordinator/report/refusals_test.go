@@ -103,10 +103,10 @@ func TestSingleLostMembershipNeedsNoAttention(t *testing.T) {
 			f := refusedAt(now.Add(-time.Minute), why)
 			f.Count = count
 			all := RefusalHistory{byGroup: map[string][]Refusal{"orders": {f}}}
-			if recent := all.recent(now); (len(recent) == 1) != advised {
+			if recent := all.Recent(now); (len(recent) == 1) != advised {
 				t.Errorf("%d times: the list has %+v", count, recent)
 			}
-			if recent := all.recent(now.Add(recentWindow)); len(recent) > 0 {
+			if recent := all.Recent(now.Add(recentWindow)); len(recent) > 0 {
 				t.Errorf("long after, the list still has %+v", recent)
 			}
 		}

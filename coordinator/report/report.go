@@ -4,15 +4,14 @@ import (
 	"context"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // UnknownState is Kafka's state name used for upstream-owned groups about which nothing is known locally.
@@ -34,8 +33,8 @@ type Report struct {
 	// pending offsets only if it was imported with them.
 	PendingOffsets *PendingOffsets `json:"unsettled,omitempty"`
 	UpstreamError  string          `json:"unheard,omitempty"`
-	// Outage is a sentence that says why the sidecar that serves the report cannot use the upstream cluster, or "".
-	Outage string `json:"-"`
+	// Outage has sentences that say why the sidecar that serves the report cannot use the upstream cluster, if so.
+	Outage []string `json:"-"`
 	// PendingPartitions are the partitions of a local group that Complete checks for pending offsets.
 	PendingPartitions map[string][]int32 `json:"-"`
 	// DirectMembers are the members that still bypass the sidecars, if the reason is ReasonMembers. Complete finds them
@@ -57,25 +56,24 @@ type Report struct {
 
 	Refusals []Refusal `json:"refusals"` // newest last; the sidecar that serves the report adds its own
 
-	// The worst status of any partition, when it began (if worse than moving), and a sentence that explains it.
-	Status      string    `json:"status"` // a diagnosis.Status, or empty if not known yet
-	StatusSince time.Time `json:"status_since,omitzero"`
-	StatusWhy   string    `json:"status_why,omitempty"`
+	Status      string    `json:"status"`                // the group's status; empty if not known yet
+	Progress    string    `json:"progress"`              // the status of its worst partition
+	StatusSince time.Time `json:"status_since,omitzero"` // when a status of partitions began that is worse than moving
+	StatusWhy   string    `json:"status_why,omitempty"`  // the reason for the status
 
 	Stuck  []lag.Stuck   `json:"stuck,omitempty"`
-	Stalls []lag.Stuck   `json:"stalls,omitempty"` // see lag.Results.Stalls
+	Stalls []lag.Stuck   `json:"stalls,omitempty"` // see lag.Snapshot.Stalls
 	Events []group.Event `json:"events,omitempty"` // seeks, pauses and resumes, newest last
 
-	FailedStarts int `json:"failed_starts,omitempty"` // see lag.Results.FailedStarts
+	FailedStarts int `json:"failed_starts,omitempty"` // see lag.Snapshot.FailedStarts
 
-	Activity *tracing.GroupActivity `json:"activity,omitempty"`
+	Activity *health.Activity `json:"activity,omitempty"`
 
 	ActiveSince time.Time         `json:"active_since"` // earlier events are not included
 	Rebalances  []group.Rebalance `json:"rebalances"`   // recent ones, newest last
 	Sidecars    string            `json:"sidecars"`     // cluster state, from the sidecar that serves the report
 
-	// AddressFlags are the flags, each after a space, that a command in the advice needs to reach the same cluster.
-	AddressFlags string `json:"-"`
+	Address Address `json:"-"` // for the commands in the advice
 
 	// Direct is set if the report was built from a broker's responses. SidecarCluster is then the cluster that
 	// has claimed the group, if any, and Observation is the evidence for the status.
@@ -129,8 +127,7 @@ type Topics interface {
 
 // Complete adds what is too slow for the event loop: details from the upstream cluster and the results of the lag
 // poller. upstream is nil if the upstream cluster can own no group.
-func (r *Report) Complete(ctx context.Context, upstream api.Upstream, topics Topics, results *lag.Results,
-	metrics *tracing.Metrics) {
+func (r *Report) Complete(ctx context.Context, upstream api.Upstream, topics Topics, scan *lag.Snapshot) {
 	r.Decode()
 	ctx, cancel := context.WithTimeout(ctx, upstreamReportTimeout)
 	defer cancel()
@@ -139,17 +136,17 @@ func (r *Report) Complete(ctx context.Context, upstream api.Upstream, topics Top
 	}
 	r.dropChangelogOffsets()
 	r.addMissingSubscriptions(ctx, topics)
-	r.addMissing(results.MissingTopics())
-	r.addScan(results, metrics.Groups())
+	r.addMissing(scan.MissingTopics)
+	r.addScan(scan)
 }
 
 // addScan adds the results of the last scan, if it included the group.
-func (r *Report) addScan(results *lag.Results, groups *tracing.Groups) {
-	if groupMetrics := findGroupMetrics(groups, r.Group); groupMetrics != nil {
-		r.addAge(groupMetrics)
-		results.AddStatus(&r.Description)
-		r.AddStalls(results)
-		r.Activity = groupMetrics.Activity
+func (r *Report) addScan(scan *lag.Snapshot) {
+	if scanned := scan.Groups.Find(r.Group); scanned != nil {
+		r.addAge(scanned)
+		scan.AddStatus(&r.Description)
+		r.AddStalls(scan)
+		r.Activity = scanned.Activity
 	}
 }
 
@@ -162,28 +159,14 @@ func (r *Report) dropChangelogOffsets() {
 }
 
 // AddStalls adds the stuck offsets, the stalls and the failed starts from the last scan.
-func (r *Report) AddStalls(results *lag.Results) {
-	r.Stuck = results.Stuck(r.Group, r.Now)
-	r.Stalls = results.Stalls(r.Group)
-	r.FailedStarts = results.FailedStarts(r.Group, r.Now)
-}
-
-// findGroupMetrics returns a group's metrics from the last scan, or nil.
-func findGroupMetrics(all *tracing.Groups, id string) *tracing.Group {
-	if all == nil {
-		return nil
-	}
-	i, found := slices.BinarySearchFunc(all.Groups, id, func(g tracing.Group, id string) int {
-		return strings.Compare(g.Name, id)
-	})
-	if !found {
-		return nil
-	}
-	return &all.Groups[i]
+func (r *Report) AddStalls(scan *lag.Snapshot) {
+	r.Stuck = scan.Stuck(r.Group, r.Now)
+	r.Stalls = scan.Stalls(r.Group)
+	r.FailedStarts = scan.FailedStarts(r.Group, r.Now)
 }
 
 // addAge adds the age of the first unread record in each partition.
-func (r *Report) addAge(g *tracing.Group) {
+func (r *Report) addAge(g *health.Group) {
 	ages := map[partitionKey]float64{}
 	for _, t := range g.Topics {
 		for _, p := range t.Partitions {

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -23,8 +23,8 @@ type slowMembers struct {
 // findSlowMembers returns nil unless at least as many members keep up as lag. A partition lags if it is falling behind,
 // or is at least half as far behind as the worst.
 func (r *Report) findSlowMembers() *slowMembers {
-	consumed := slices.Concat(r.partitionsWithStatus(diagnosis.StatusBehind),
-		r.partitionsWithStatus(diagnosis.StatusMoving), r.partitionsWithStatus(diagnosis.StatusUnknown))
+	consumed := slices.Concat(r.partitionsWithStatus(health.StatusBehind),
+		r.partitionsWithStatus(health.StatusMoving), r.partitionsWithStatus(health.StatusUnknown))
 	slices.SortStableFunc(consumed, func(a, b *group.OffsetDescription) int {
 		return cmp.Compare(secondsBehind(b), secondsBehind(a))
 	})
@@ -33,8 +33,8 @@ func (r *Report) findSlowMembers() *slowMembers {
 	moving := map[string]bool{}
 	for _, o := range consumed {
 		owner := r.ownerOf(o)
-		status := diagnosis.StatusOf(o.Status)
-		isLagging := status == diagnosis.StatusBehind || secondsBehind(o) >= secondsBehind(consumed[0])/2
+		status := health.StatusOf(o.Status)
+		isLagging := status == health.StatusBehind || secondsBehind(o) >= secondsBehind(consumed[0])/2
 		switch {
 		case isLagging && owner == nil:
 			return nil
@@ -43,7 +43,7 @@ func (r *Report) findSlowMembers() *slowMembers {
 			if !slices.Contains(slow.names, owner.MemberName) {
 				slow.names = append(slow.names, owner.MemberName)
 			}
-		case owner != nil && status == diagnosis.StatusMoving && o.Offset >= 0:
+		case owner != nil && status == health.StatusMoving && o.Offset >= 0:
 			moving[owner.ID] = true
 		}
 	}
@@ -83,12 +83,12 @@ func (r *Report) reportSlowMembers(slow *slowMembers, p *problems) {
 		phrase.ShortList(partitions, " and "), unreadRecords(slow.partitions...))
 
 	if r.hasMoreTraffic(slow) {
-		add := p.add(verdict + " " + evidence + " More records arrive there than for the other members.")
+		add := p.add(verdict, evidence, "More records arrive there than for the other members.")
 		r.adviseOnCapacity(slow.partitions[0], add)
 		r.adviseBackfill(add)
 		return
 	}
-	add := p.add(verdict + " " + evidence)
+	add := p.add(verdict, evidence)
 	add("compare %s with the other members: check its log, CPU limit, node and quota", who)
 	add("if nothing differs, restart it; if the lag then stays with the partitions, their records take longer")
 }
@@ -99,10 +99,9 @@ func (r *Report) hasMoreTraffic(slow *slowMembers) bool {
 		return false
 	}
 
-	// A partition's lag has arrived during the time that it is behind.
 	var theirs float64
 	for _, o := range slow.partitions {
-		theirs += float64(totalLag(o)) / max(1, secondsBehind(o))
+		theirs += arrivalRate(o)
 	}
 	perOther := (r.Activity.Rates.Produced - theirs) / float64(slow.others)
 	return theirs/float64(len(slow.names)) > maxEvenTraffic*perOther

@@ -9,17 +9,17 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// computeStatus has each partition's status revised for what has changed since the last scan, then sets the group's.
-func (r *Report) computeStatus() {
+// computeProgress has each partition's status revised for what has changed since the last scan, then sets the group's.
+func (r *Report) computeProgress() {
 	status := r.revisePartitions()
-	r.Status = status.String()
+	r.Progress = status.String()
 	r.StatusSince = time.Time{}
 	r.StatusWhy = ""
-	if status == diagnosis.StatusUnknown {
+	if status == health.StatusUnknown {
 		return
 	}
 
@@ -40,17 +40,17 @@ func (r *Report) computeStatus() {
 }
 
 // revisePartitions updates the status of each partition, and returns the group's.
-func (r *Report) revisePartitions() diagnosis.Status {
+func (r *Report) revisePartitions() health.Status {
 	seeking := lag.Seeking(r.control().Seeks)
 	lastRecords := r.stuckWith(lag.LastRecord)
-	members := membersOf(r.State, r.ProtocolType, r.Activity)
+	members := diagnosis.MembersOf(r.State, r.ProtocolType, r.Activity.IsCrashing())
 	hasNoOffsets := r.committedCount() == 0
 
 	var worst diagnosis.Worst
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
 		pause := r.pauseOf(o)
-		status := diagnosis.Revise(diagnosis.StatusOf(o.Status), diagnosis.News{
+		status := diagnosis.Revise(health.StatusOf(o.Status), diagnosis.News{
 			Paused:    pause != nil,
 			Seeking:   seeking[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}],
 			Remaining: leftToRead(o, slices.Contains(lastRecords, o)),
@@ -60,14 +60,14 @@ func (r *Report) revisePartitions() diagnosis.Status {
 		o.Status = status.String()
 		if pause != nil {
 			o.StatusSince = pause.Since
-		} else if status <= diagnosis.StatusMoving {
+		} else if status <= health.StatusMoving {
 			o.StatusSince = time.Time{}
 		}
 		worst.Add(status, totalLag(o) > 0 || hasNoOffsets)
 	}
 
 	if r.isPaused() {
-		worst.Add(diagnosis.StatusPaused, false)
+		worst.Add(health.StatusPaused, false)
 	}
 	return worst.Status()
 }
@@ -92,24 +92,8 @@ func leftToRead(o *group.OffsetDescription, isAtLastRecord bool) diagnosis.Remai
 	return diagnosis.RecordsRemain
 }
 
-// membersOf returns whether a group's consumers have left. A group of manually assigned consumers is always Empty, and
-// has no protocol type.
-func membersOf(state, protocolType string, activity *tracing.GroupActivity) diagnosis.Members {
-	switch {
-	case state != "Empty" || protocolType == "":
-		return diagnosis.MayBeRunning
-	case isCrashing(activity):
-		return diagnosis.BetweenCrashes
-	}
-	return diagnosis.AllLeft
-}
-
-func isCrashing(activity *tracing.GroupActivity) bool {
-	return activity != nil && activity.Blocked != nil && activity.Blocked.CrashLoop
-}
-
 // partitionsWithStatus returns the partitions that have a status, highest lag first.
-func (r *Report) partitionsWithStatus(status diagnosis.Status) (all []*group.OffsetDescription) {
+func (r *Report) partitionsWithStatus(status health.Status) (all []*group.OffsetDescription) {
 	for i := range r.Offsets {
 		if r.Offsets[i].Status == status.String() {
 			all = append(all, &r.Offsets[i])
@@ -129,7 +113,7 @@ func totalLag(all ...*group.OffsetDescription) (sum int64) {
 }
 
 // statusReason explains a status in one sentence, using the first of the partitions as the example.
-func (r *Report) statusReason(status diagnosis.Status, all []*group.OffsetDescription) string {
+func (r *Report) statusReason(status health.Status, all []*group.OffsetDescription) string {
 	first := all[0]
 	name := partitionName(first)
 	owner := r.ownerOf(first)
@@ -141,12 +125,12 @@ func (r *Report) statusReason(status diagnosis.Status, all []*group.OffsetDescri
 		name, phrase.Thousands(first.Offset), r.formatStopped(first, first.StatusSince), unreadRecords(first))
 	neverCommitted := name + " has records but no consumer, and its previous consumers never committed an offset"
 	switch status {
-	case diagnosis.StatusStalled:
+	case health.StatusStalled:
 		if owner == nil {
 			return stuck + others
 		}
 		return stuck + "; it is assigned to " + owner.String() + others
-	case diagnosis.StatusUnread:
+	case health.StatusUnread:
 		switch {
 		case len(r.Members) > 0 && (owner != nil || r.State != "Stable") && first.Offset >= 0:
 			return stuck + others // a member may be about to read it
@@ -157,7 +141,7 @@ func (r *Report) statusReason(status diagnosis.Status, all []*group.OffsetDescri
 		}
 		return fmt.Sprintf("the group has %s in %s, but it has no members and has not committed for %s",
 			unreadRecords(all...), phrase.Quantity(len(all), "partition"), r.formatSince(lastCommit(all)))
-	case diagnosis.StatusUncommitted:
+	case health.StatusUncommitted:
 		if len(r.Members) == 0 && first.Offset < 0 {
 			return neverCommitted + others
 		}
@@ -172,19 +156,19 @@ func (r *Report) statusReason(status diagnosis.Status, all []*group.OffsetDescri
 		}
 		return fmt.Sprintf("%s has records and has been assigned to %s for %s, but no offset was ever committed%s",
 			name, who, r.formatSince(first.StatusSince), others)
-	case diagnosis.StatusBehind:
+	case health.StatusBehind:
 		text := "records arrive in " + name + " faster than the group consumes them: it has " + unreadRecords(first)
 		if first.Behind != nil {
 			text += ", the oldest written " + formatSeconds(*first.Behind) + " ago"
 		}
 		return text + others
-	case diagnosis.StatusPaused:
+	case health.StatusPaused:
 		text := fmt.Sprintf("the pause covers %d of %s", len(all), phrase.Quantity(len(r.Offsets), "partition"))
 		if totalLag(all...) > 0 {
 			text += ", with " + unreadRecords(all...)
 		}
 		return text
-	case diagnosis.StatusMoving:
+	case health.StatusMoving:
 		if totalLag(all...) == 0 {
 			return "the group reads records as they arrive"
 		}
@@ -207,19 +191,23 @@ func lastCommit(all []*group.OffsetDescription) (last time.Time) {
 
 // checkStatus reports the worst status of the partitions, if it is a problem other than a stall.
 func (r *Report) checkStatus(p *problems) {
-	status, evidence := diagnosis.StatusOf(r.Status), "At present, "+r.StatusWhy+"."
+	status, evidence := health.StatusOf(r.Progress), "At present, "+r.StatusWhy+"."
 	all, verdict := r.partitionsWithStatus(status), ""
 	switch {
-	case status == diagnosis.StatusUnread:
+	case status == health.StatusUnread:
 		verdict = "The group is unhealthy: it is not consuming %d of %s."
-	case status == diagnosis.StatusUncommitted && all[0].Offset < 0:
+	case status == health.StatusUncommitted && all[0].Offset < 0:
 		verdict = "The group is unhealthy: it has never committed an offset for %d of %s."
-	case status == diagnosis.StatusUncommitted && r.Direct:
+	case status == health.StatusUncommitted && r.Direct:
 		r.reportNoAdvance(all, p)
 		return
-	case status == diagnosis.StatusUncommitted:
+	case status == health.StatusUncommitted:
 		verdict = "The group's progress in %d of %s is not known yet, because its members have committed none."
-	case status == diagnosis.StatusBehind && len(all) > len(r.stuckWith(lag.OpenTransaction)):
+	case status == health.StatusBehind && len(all) > len(r.stuckWith(lag.OpenTransaction)):
+		if hot := r.hotPartitions(); len(hot) > 0 {
+			r.reportHotPartitions(hot, p)
+			return
+		}
 		if slow := r.findSlowMembers(); slow != nil {
 			r.reportSlowMembers(slow, p)
 			return
@@ -228,37 +216,40 @@ func (r *Report) checkStatus(p *problems) {
 	default:
 		return
 	}
-	summary := fmt.Sprintf(verdict, len(all), phrase.Quantity(len(r.Offsets), "partition"))
-	if status == diagnosis.StatusBehind {
+	var details []string
+	if status == health.StatusBehind {
 		if idle := r.idleMembersBeside(all[0]); idle > 0 {
-			summary += fmt.Sprintf(" It has %s without partitions, while another has several.", phrase.Quantity(idle, "member"))
+			details = append(details, "It has "+phrase.Quantity(idle, "member")+" without partitions, while another has several.")
 		}
-		summary += " " + r.paceSummary(all[0])
+		details = append(details, r.paceSummary(all[0]))
 	}
-	r.adviseOnStatus(p.add(summary))
+	r.adviseOnStatus(p.add(fmt.Sprintf(verdict, len(all), phrase.Quantity(len(r.Offsets), "partition")), details...))
 	(*p)[len(*p)-1].evidence = evidence
 }
 
 // adviseOnStatus adds advice for partitions that are unread, uncommitted or falling behind.
 func (r *Report) adviseOnStatus(add adviceFunc) {
 	failing, _ := r.failingPartitions() // checkFailures has advice for them
-	unread := r.partitionsWithStatus(diagnosis.StatusUnread)
+	unread := r.partitionsWithStatus(health.StatusUnread)
 	if len(unread) > 0 && (!slices.Contains(failing, unread[0]) || r.emptiedByPollTimeout()) {
 		r.adviseOnUnread(unread[0], add)
 	}
-	uncommitted := r.partitionsWithStatus(diagnosis.StatusUncommitted)
+	uncommitted := r.partitionsWithStatus(health.StatusUncommitted)
 	if len(uncommitted) > 0 && !r.hadPollTimeout() && !r.hasRejectedCommit(uncommitted[0]) {
 		who := "the member"
 		if owner := r.ownerOf(uncommitted[0]); owner != nil {
 			who = owner.String()
 		}
-		add("check whether %s fails on one of its first records: '%s'", who, r.peekCommand(uncommitted))
+		add("check whether %s fails on one of its first records", who).with(r.peekCommand(uncommitted))
 		if uncommitted[0].Offset < 0 {
 			add("if not, make %s commit its offsets, with enable.auto.commit or in its code: "+
 				"otherwise every restart falls back to auto.offset.reset", who)
+		} else {
+			add("if not, it may keep its position elsewhere or be filling a batch, and needs none of the next steps")
 		}
+		r.adviseOnGettingPast("if it does fail on a record, ", uncommitted, add)
 	}
-	behind := r.partitionsWithStatus(diagnosis.StatusBehind)
+	behind := r.partitionsWithStatus(health.StatusBehind)
 	if len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() {
 		r.adviseOnCapacity(behind[0], add)
 	}
@@ -340,8 +331,7 @@ func (r *Report) adviseOnMissingConsumers(o *group.OffsetDescription, add advice
 			"sidecar became active, so it does not know why")
 		add("if they have exited, " + start)
 	default:
-		add(start+", or delete the group if it is no longer needed: '%s %s'",
-			r.groupsCommand("delete"), phrase.ShellQuote(r.Group))
+		add(start + ", or delete the group if it is no longer needed").with(r.Address.Groups("delete").ForGroups(r.Group))
 	}
 }
 

@@ -8,8 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // withLag sets up one partition with a status, whose offset is 11 minutes old.
@@ -40,7 +39,7 @@ func (r *Report) withUnseenMember(activeFor time.Duration) {
 func (r *Report) withReplay(refusedAgo time.Duration) {
 	r.withLag("moving")
 	r.Offsets[0].Committed = r.Now
-	r.Activity = &tracing.GroupActivity{Backlog: true, Rates: &tracing.Rates{Consumed: 9, Produced: 5}, CatchUpSeconds: 200}
+	r.Activity = &health.Activity{Backlog: true, Rates: &health.Rates{Consumed: 9, Produced: 5}, CatchUpSeconds: 200}
 	r.Refusals = []Refusal{refusedAt(r.Now.Add(-refusedAgo), group.RejectNonMember)}
 
 	at := r.Now.Add(-4 * time.Minute)
@@ -56,7 +55,7 @@ func (r *Report) withMembersBehind(seconds ...float64) {
 		})
 	}
 	r.Offsets[0].Status = "behind"
-	r.Activity = &tracing.GroupActivity{Backlog: true, Rates: &tracing.Rates{Consumed: 25, Produced: 30}}
+	r.Activity = &health.Activity{Backlog: true, Rates: &health.Rates{Consumed: 25, Produced: 30}}
 }
 
 var verdictCases = map[string]struct {
@@ -135,21 +134,21 @@ var verdictCases = map[string]struct {
 
 	"a backlog without rates": {func(r *Report) {
 		r.withLag("moving")
-		r.Activity = &tracing.GroupActivity{Backlog: true}
+		r.Activity = &health.Activity{Backlog: true}
 	}, "whether it will catch up is not known yet", "not catching up"},
 	"a steady backlog": {func(r *Report) {
 		r.withLag("moving")
-		r.Activity = &tracing.GroupActivity{Backlog: true, Rates: &tracing.Rates{Consumed: 5, Produced: 5}}
+		r.Activity = &health.Activity{Backlog: true, Rates: &health.Rates{Consumed: 5, Produced: 5}}
 	}, "is not catching up", "not known"},
 	"a backlog of hours": {func(r *Report) {
 		r.withLag("moving")
 		r.Offsets[0].Lag = new(int64(200_000))
-		r.Activity = &tracing.GroupActivity{Backlog: true, CatchUpSeconds: 7200}
+		r.Activity = &health.Activity{Backlog: true, CatchUpSeconds: 7200}
 	}, "docs/guides/backfill.md", "healthy"},
 	"a backlog that is nearly done": {func(r *Report) {
 		r.withLag("moving")
 		r.Offsets[0].Lag = new(int64(200_000))
-		r.Activity = &tracing.GroupActivity{Backlog: true, CatchUpSeconds: 20}
+		r.Activity = &health.Activity{Backlog: true, CatchUpSeconds: 20}
 	}, "has a backlog", "backfill"},
 
 	"a stopped group's offset is before the log": {func(r *Report) {
@@ -180,17 +179,17 @@ func TestVerdictsClaimOnlyWhatIsKnown(t *testing.T) {
 func TestListAfterFailoverRanksBacklogsAboveHealthyGroups(t *testing.T) {
 	now := time.Date(2030, 1, 2, 15, 4, 5, 0, time.UTC)
 	list := &List{ActiveSince: now.Add(-20 * time.Second)}
-	scanned := &tracing.Groups{}
-	add := func(name string, status diagnosis.Status, records int64, seconds float64) {
-		topics := []tracing.GroupTopic{{LagKnown: true, Lag: records, SecondsMax: seconds}}
-		scanned.Groups = append(scanned.Groups, tracing.Group{Name: name, Status: status.String(), Topics: topics})
+	scanned := &health.Groups{}
+	add := func(name string, status health.Status, records int64, seconds float64) {
+		topics := []health.GroupTopic{{LagKnown: true, Lag: records, SecondsMax: seconds}}
+		scanned.Groups = append(scanned.Groups, health.Group{Name: name, Progress: status, Topics: topics})
 		list.Groups = append(list.Groups, GroupSummary{Summary: group.Summary{Group: name}})
 	}
-	add("busy", diagnosis.StatusMoving, 90_000, 2)
-	add("far", diagnosis.StatusUnknown, 3000, 300)
-	add("further", diagnosis.StatusUnknown, 6600, 660)
-	add("new", diagnosis.StatusUnknown, 5, 1)
-	add("slow", diagnosis.StatusBehind, 10, 40)
+	add("busy", health.StatusMoving, 90_000, 2)
+	add("far", health.StatusUnknown, 3000, 300)
+	add("further", health.StatusUnknown, 6600, 660)
+	add("new", health.StatusUnknown, 5, 1)
+	add("slow", health.StatusBehind, 10, 40)
 
 	list.addScan(scanned, now)
 	slices.SortFunc(list.Groups, func(a, b GroupSummary) int { return WorstFirst(&a, &b) })

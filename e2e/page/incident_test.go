@@ -14,27 +14,28 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // crashLoop returns a group that has crashed 30 times with a rebalance, and then twice without one.
 func crashLoop(now time.Time) (*report.List, *report.Report) {
 	r := oneGroup(now)
-	r.Group, r.Rebalances, r.NextSteps = "it's mine", nil, nil
+	r.Group, r.Rebalances, r.Steps = "it's mine", nil, nil
 	r.Verdict, r.Evidence = "Consumers keep crashing.", "The failure is at or after offset 198."
 	for i := range 30 {
 		b := rebalance(r.Group, now.Add(time.Duration(i-39)*time.Minute), int32(i))
 		b.Causes[0].Why = group.MemberRestarted
 		r.Rebalances = append(r.Rebalances, b)
 	}
-	r.Activity = &tracing.GroupActivity{
+	r.Activity = &health.Activity{
 		LagTrend: []int64{0, 50, 900},
-		Rates:    &tracing.Rates{Consumed: 0.25, Produced: 1200},
-		Blocked:  &tracing.Blocked{Partitions: 1, Topic: "orders", Partition: 2, CrashLoop: true},
+		Rates:    &health.Rates{Consumed: 0.25, Produced: 1200},
+		Blocked:  &health.Blocked{Partitions: 1, Topic: "orders", Partition: 2, CrashLoop: true},
 		Losses:   []int64{r.Rebalances[29].Ended.UnixMilli() + 5000, now.UnixMilli() - 90_000, now.UnixMilli() - 30_000},
 	}
 	return &report.List{Rebalances: r.Rebalances, Groups: []report.GroupSummary{{
-		Summary: group.Summary{Group: r.Group, Members: 12}, Home: "here", Status: "moving", Activity: r.Activity,
+		Summary: group.Summary{Group: r.Group, Members: 12}, Home: "here", Status: "crashing", Activity: r.Activity,
 	}}}, r
 }
 
@@ -46,7 +47,8 @@ func TestCrashLoopLeadsToTheRecord(t *testing.T) {
 		`offset-sidecar groups pause $'a\x0a\'b' --topic orders:2`,
 	}
 	for _, c := range commands {
-		r.NextSteps = append(r.NextSteps, "read the consumer's log: '"+c+"' shows the group's state")
+		text := "ask client 'offset-sidecar groups delete g' for its log" // no command, although it looks like one
+		r.Steps = append(r.Steps, &report.Step{Text: text, Command: &phrase.Command{}, Line: c})
 	}
 	var peeks atomic.Int32
 	incident := func(p *admin.Probe) {

@@ -24,8 +24,6 @@ const (
 	rebalanceTime = 12 * time.Second
 )
 
-var advisedCommand = regexp.MustCompile(`'offset-sidecar (groups [^']+)'`)
-
 // incident is a group of three members, and its operator.
 type incident struct {
 	*testing.T
@@ -88,9 +86,11 @@ func (in *incident) tryExplain(words string) (commands []string, err error) {
 	}
 
 	in.Log(diagnosis)
-	blanks := strings.NewReplacer("PARTITION", fmt.Sprint(badPartition), "OFFSET", fmt.Sprint(in.badOffset+1))
-	for _, match := range advisedCommand.FindAllStringSubmatch(steps, -1) {
-		commands = append(commands, blanks.Replace(match[1]))
+	blanks := strings.NewReplacer("<PARTITION>", fmt.Sprint(badPartition), "<OFFSET>", fmt.Sprint(in.badOffset+1))
+	for _, step := range explained.Steps {
+		if step.Command != nil {
+			commands = append(commands, blanks.Replace(strings.Join(step.Command.Args[1:], " ")))
+		}
 	}
 	return commands, nil
 }
@@ -156,10 +156,10 @@ func (in *incident) longestStop(member int, since time.Time) (longest time.Durat
 	return longest.Round(100 * time.Millisecond)
 }
 
-// pauseAsAdvised follows the steps for a bad record, and returns the last one, which previews the skip.
+// pauseAsAdvised follows the steps for a bad record up to the preview of the skip, and returns the skip.
 func (in *incident) pauseAsAdvised(commands []string) (skip string) {
-	if len(commands) != 3 {
-		in.Fatalf("want a peek, a pause and a seek, got %q", commands)
+	if len(commands) != 5 {
+		in.Fatalf("want a peek, a pause, two seeks and a resume, got %q", commands)
 	}
 	in.follow(commands[0])
 
@@ -173,12 +173,12 @@ func (in *incident) pauseAsAdvised(commands []string) (skip string) {
 	}
 
 	in.follow(commands[2])
-	return commands[2]
+	return commands[3]
 }
 
 // skipAndResume restarts the culprit and ends the incident. In the end, every record has been read.
 func (in *incident) skipAndResume(skip string) {
-	in.follow(skip + " --execute")
+	in.follow(skip)
 	in.restartCulprit()
 	rig.WaitExplained(in.T, in.sidecar, in.group.Name, "has 3 members and has been stable")
 	in.group.WaitFlowing(in.T, 0, 1, 2)

@@ -62,7 +62,7 @@ func TestBadRecordRunbook(t *testing.T) {
 
 		rig.WaitExplained(t, s, g.Name, "at or after offset", " of "+g.Name+"-3")
 		rig.RunCLI(t, []string{"groups", "explain", g.Name, "--admin", s.AdminAddr()},
-			" of "+g.Name+"-3", "1. find the record", "2. pause its partition", "--to OFFSET --live "+g.Name)
+			" of "+g.Name+"-3", "1. find the record", "2. pause its partition", "--to '<OFFSET>' --live "+g.Name)
 		rig.RunCLI(t, []string{"groups", "peek", g.Name, "--admin", s.AdminAddr(), "--bootstrap", g.Addr}, g.Name+"-3 (")
 		bad, committed := findRecord(t, g, failure)
 		if t.Logf("the record is at %d, and %d is committed", bad, committed); bad != written {

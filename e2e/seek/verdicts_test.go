@@ -51,7 +51,8 @@ func (p probed) closesAsItCrashes(variant string) {
 			time.Sleep(3 * time.Second)
 			running = g.Join(p.T, worker)
 		}
-		return r.Status == "stalled" && r.State == "Empty" && moreThanFive.MatchString(r.Verdict)
+		return r.Status == "crashing" && r.Progress == "stalled" && r.State == "Empty" &&
+			moreThanFive.MatchString(r.Verdict)
 	})
 	rig.CheckContains(p.T, p.list(), "crashing")
 }
@@ -124,11 +125,10 @@ func (p probed) losesRecordsToRetention() {
 	rig.Check(p.T, err)
 
 	r := p.awaitReport(func(r *report.Report) bool { return strings.Contains(r.Summary, "were deleted") })
-	warning, command, found := strings.Cut(r.NextSteps[0], "'offset-sidecar ")
-	if !found || !strings.Contains(warning, "auto.offset.reset=latest") {
-		p.Fatalf("the first step is: %s", r.NextSteps[0])
+	if !strings.Contains(r.Steps[0].Text, "auto.offset.reset=latest") {
+		p.Fatalf("the first step is: %s", r.Steps[0])
 	}
-	rig.RunCLI(p.T, strings.Fields(strings.TrimSuffix(command, "'")))
+	rig.RunCLI(p.T, r.Steps[0].Command.Args[1:])
 
 	consumer := rig.NewClient(p.T, p.sidecar.Addr(), kgo.ConsumerGroup(p.name), kgo.ConsumeTopics(p.name),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()))

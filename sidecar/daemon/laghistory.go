@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"regexp"
 	"strings"
 	"time"
 
@@ -37,28 +36,28 @@ func undoCommand(id, listen, admin string) []string {
 	return []string{command.String(), phrase.GroupArgs(id)}
 }
 
-// hintCommand matches the commands in hints that connect to a sidecar.
-var hintCommand = regexp.MustCompile(`offset-sidecar (groups (?:seek|peek|pause|resume|delete|list)|adopt)\b`)
-
-// withAddressFlags adds --bootstrap and --admin to the commands in a hint if this sidecar does not use the default
-// addresses.
-func withAddressFlags(hint, listen, admin string) string {
+// addressOf returns the flags with which a suggested command reaches a sidecar. It omits default addresses.
+func addressOf(listen, admin string) (a report.Address) {
 	listen, admin = dialAddr(listen), dialAddr(admin)
-	return hintCommand.ReplaceAllStringFunc(hint, func(command string) string {
-		flags, lists := "", strings.HasSuffix(command, "list") // list uses only the admin API
-		if listen != settings.DefaultOf("listen") && !lists {
-			flags = " --bootstrap " + listen
-		}
-		usesAdmin := lists || strings.HasSuffix(command, "adopt") || strings.HasSuffix(command, "peek")
-		if usesAdmin && admin != settings.DefaultOf("admin") && admin != "off" {
-			flags += " --admin " + admin
-		}
-		return command + flags
-	})
+	if listen != settings.DefaultOf("listen") {
+		a.Client = []string{"--bootstrap", listen}
+	}
+	if admin != settings.DefaultOf("admin") && admin != "off" {
+		a.Admin = []string{"--admin", admin}
+	}
+	return a
 }
 
-func (s *Sidecar) withAddressFlags(hint string) string {
-	return withAddressFlags(hint, s.Addr(), addrOf(s.adminListener))
+// address returns the flags with which a suggested command reaches this sidecar and its upstream cluster.
+func (s *Sidecar) address() report.Address {
+	a := addressOf(s.Addr(), addrOf(s.adminListener))
+	a.Backfill = phrase.NewCommand("backfill", "--bootstrap", dialAddr(s.Addr()),
+		"--upstream", strings.Join(s.config.Upstream.Seeds, ","))
+	if s.config.Upstream.Security != nil {
+		a.Backfill = a.Backfill.WithPlaceholder("--upstream-config",
+			phrase.NewPlaceholder("FILE", "the properties file with the brokers' TLS and SASL settings"))
+	}
+	return a
 }
 
 // dialAddr returns the address at which a local client reaches listener.

@@ -18,15 +18,13 @@ func TestUndoCommandOmitsDefaultAddresses(t *testing.T) {
 }
 
 func TestHintsOmitDefaultAddresses(t *testing.T) {
-	for _, c := range []struct{ hint, listen, admin, want string }{
-		{"delete it: 'offset-sidecar groups delete x'", "127.0.0.1:19092", "127.0.0.1:1", "delete it: 'offset-sidecar groups delete x'"},
-		{"'offset-sidecar groups seek x --to 1'", "[::]:9092", "off", "'offset-sidecar groups seek --bootstrap 127.0.0.1:9092 x --to 1'"},
-		{"'offset-sidecar adopt --check x'", "127.0.0.1:9092", "127.0.0.1:9091",
-			"'offset-sidecar adopt --bootstrap 127.0.0.1:9092 --admin 127.0.0.1:9091 --check x'"},
-		{"'offset-sidecar groups list'", "127.0.0.1:9092", "127.0.0.1:9091", "'offset-sidecar groups list --admin 127.0.0.1:9091'"},
-		{"'offset-sidecar adopt --check x'", "127.0.0.1:19092", "off", "'offset-sidecar adopt --check x'"},
+	for _, c := range []struct{ listen, admin, want string }{
+		{"127.0.0.1:19092", "127.0.0.1:19091", "offset-sidecar adopt"},
+		{"127.0.0.1:19092", "off", "offset-sidecar adopt"},
+		{"[::]:9092", "off", "offset-sidecar adopt --bootstrap 127.0.0.1:9092"},
+		{"127.0.0.1:9092", "127.0.0.1:9091", "offset-sidecar adopt --bootstrap 127.0.0.1:9092 --admin 127.0.0.1:9091"},
 	} {
-		if got := withAddressFlags(c.hint, c.listen, c.admin); got != c.want {
+		if got := addressOf(c.listen, c.admin).Migration("adopt").String(); got != c.want {
 			t.Errorf("got %s, want %s", got, c.want)
 		}
 	}

@@ -178,24 +178,14 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 	timedOut := s.addLogOffsets(ctx, r)
 	r.Sidecars = s.Members().Summary
 	r.Outage = upstreamNote(s.upstream.Err())
-	if r.Outage == "" && timedOut {
-		r.Outage = "The upstream cluster did not return the end offsets of some partitions in time. " +
-			"Their lag is unknown, and the group may receive no records from them."
+	if r.Outage == nil && timedOut {
+		r.Outage = []string{"The upstream cluster did not return the end offsets of some partitions in time.",
+			"Their lag is unknown, and the group may receive no records from them."}
 	}
 	r.AddPods(podNamer(s.node().Members()))
-	s.explain(r)
-	return r, nil
-}
-
-// explain writes a report's sentences, with commands that reach this sidecar.
-func (s *Sidecar) explain(r *report.Report) {
+	r.Address = s.address()
 	r.Explain()
-	r.Summary, r.Evidence = s.withAddressFlags(r.Summary), s.withAddressFlags(r.Evidence)
-	for _, list := range [][]string{r.Advice, r.NextSteps} {
-		for i := range list {
-			list[i] = s.withAddressFlags(list[i])
-		}
-	}
+	return r, nil
 }
 
 // consumerProbe returns the probe behind /livez?consumers.
@@ -212,35 +202,37 @@ func (s *Sidecar) consumerProbe() *liveness.Probe {
 
 // unknownGroupError explains why the sidecars, active since activeSince, have nothing to report on a group.
 func (s *Sidecar) unknownGroupError(ctx context.Context, id string, activeSince time.Time) error {
-	check := s.withAddressFlags(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.ShellQuote(id)))
+	check := s.address().Migration("adopt").With("--check").ForGroups(id).Inline()
 	unused := fmt.Sprintf("the sidecars have no record of group %q", id)
 	if state := s.coordinator().DescribeUpstreamGroup(ctx, id); state != "" {
 		return noGroupDataError(fmt.Sprintf("%s; in the upstream cluster it is %s. "+
 			"Run %s to see whether it can be migrated", unused, state, check))
 	}
-	if note := upstreamNote(s.upstream.Err()); note != "" {
-		return noGroupDataError(unused + ". " + note)
+	if note := upstreamNote(s.upstream.Err()); note != nil {
+		return noGroupDataError(unused + ". " + strings.Join(note, " "))
 	}
 	return fmt.Errorf("%w: %q%s Run %s to list the groups, or %s to look for it in the upstream cluster. "+
 		"Check the topic name too: some consumers join only once their topic exists. "+
 		"Requests rejected before this coordinator became active (%s) may be in another sidecar's log",
 		admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, s.groupNames(ctx)), "."),
-		s.withAddressFlags("'offset-sidecar groups list'"), check, admin.FormatTime(activeSince))
+		s.address().List().Inline(), check, admin.FormatTime(activeSince))
 }
 
-// upstreamNote returns a sentence that says how the upstream error err affects groups, or "" if err is nil.
-func upstreamNote(err error) string {
+// upstreamNote returns sentences that say how the upstream error err affects groups, or nil if err is nil.
+func upstreamNote(err error) []string {
 	switch {
 	case err == nil:
-		return ""
+		return nil
 	case errors.Is(err, upstream.ErrLoginRequired): // clients with their own login still get records
-		return "The upstream cluster requires a login and the sidecar has none, " +
-			"so only groups with --upstream-offsets off are served: set --upstream-config."
+		return []string{"The upstream cluster requires a login and the sidecar has none, " +
+			"so only groups with --upstream-offsets off are served: set --upstream-config."}
 	case errors.Is(err, upstream.ErrLoginRejected):
-		return fmt.Sprintf("The sidecar cannot log in: %v; %s.", err, upstream.Hint(err))
+		return []string{fmt.Sprintf("The sidecar cannot log in: %v; %s.", err, upstream.Hint(err))}
 	}
-	return fmt.Sprintf("The upstream cluster is not responding, so the group receives no records (%v). "+
-		"Run 'offset-sidecar doctor' for details.", err)
+	return []string{
+		fmt.Sprintf("The upstream cluster is not responding, so the group receives no records (%v).", err),
+		"Run 'offset-sidecar doctor' for details.",
+	}
 }
 
 // noGroupDataError means that the group exists but the sidecars lack the requested data. It matches admin.ErrNoGroup.

@@ -246,7 +246,7 @@ func (s *Sidecar) dashboardStatus() overview {
 	return overview{
 		Sidecar:     status,
 		PeekAllowed: !s.config.Proxy.CheckACLs,
-		PeekCommand: s.withAddressFlags("offset-sidecar groups peek"),
+		PeekCommand: s.address().Peek().String(),
 	}
 }
 

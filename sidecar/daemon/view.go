@@ -105,7 +105,7 @@ func (s *Sidecar) buildCheckedView(ctx context.Context, view api.View, id string
 			"that your login may not see; use 'offset-sidecar groups describe', or --admin", errViewDenied, id)
 	}
 	hideJoinReasons(r)
-	s.explain(r)
+	r.Explain()
 	return r, nil
 }
 

@@ -1,4 +1,5 @@
-// Package diagnosis decides the [Status] of a consumer group in one partition. It has no clock and makes no requests.
+// Package diagnosis decides the [health.Status] of a consumer group in one partition. It has no clock and makes no
+// requests.
 //
 // Start with rules.go, which is the whole decision: an ordered list of rules, each with one sentence.
 //

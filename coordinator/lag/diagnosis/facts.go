@@ -3,6 +3,8 @@ package diagnosis
 import (
 	"cmp"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // Facts is what is remembered about a group in one partition. The zero value has not been observed yet.
@@ -42,7 +44,7 @@ type Trouble struct {
 	WasOverdue     bool
 	FollowsOverdue bool // an earlier owner was overdue at this offset
 	IsQueued       bool // behind a backlog in another partition
-	Alarm          Status
+	Alarm          health.Status
 }
 
 // CrashedRecently reports whether the partition is in a crash loop, or its consumer may be waiting to resume one.
@@ -145,7 +147,7 @@ func (f *Facts) rememberWait(seen *Observation, hasNewOwner bool) {
 func (f *Facts) rememberMove(seen *Observation) {
 	isFirstCommit := f.Position.Offset < 0
 	isRewind := seen.Offset < f.Position.Offset
-	endsTrouble := f.Trouble.WasOverdue || f.Trouble.Alarm != StatusUnknown
+	endsTrouble := f.Trouble.WasOverdue || f.Trouble.Alarm != health.StatusUnknown
 	switch {
 	case isFirstCommit && f.Trouble.IsQueued:
 		f.Trend.restart(seen, f.Trend.Direction)
@@ -187,13 +189,13 @@ func (f *Facts) RememberVerdict(seen *Observation, s *Situation, verdict Verdict
 	f.Trouble.IsQueued = verdict.Rule == Queued
 	f.Trouble.WasOverdue = f.Trouble.WasOverdue || verdict.IsOverdue()
 
-	f.Trouble.Alarm = StatusUnknown
-	if verdict.Status >= StatusUncommitted {
+	f.Trouble.Alarm = health.StatusUnknown
+	if verdict.Status >= health.StatusUncommitted {
 		f.Trouble.Alarm = verdict.Status
 	}
 
 	switch {
-	case verdict.Status == StatusIdle && s.Owner == None:
+	case verdict.Status == health.StatusIdle && s.Owner == None:
 		// Nothing suggests that anyone will read the next record.
 		f.Trend.restart(seen, Unmeasured)
 	case verdict.Rule == CaughtUp:
@@ -202,7 +204,7 @@ func (f *Facts) RememberVerdict(seen *Observation, s *Situation, verdict Verdict
 		f.Trend.restart(seen, s.Pace)
 	case verdict.Rule == Queued:
 		f.Trend.Direction = s.Pace
-	case verdict.Status == StatusUnknown, f.Trouble.Alarm != StatusUnknown:
+	case verdict.Status == health.StatusUnknown, f.Trouble.Alarm != health.StatusUnknown:
 		f.Trend.Direction = Unmeasured
 	}
 }
@@ -211,11 +213,11 @@ func (f *Facts) RememberVerdict(seen *Observation, s *Situation, verdict Verdict
 func (v Verdict) IsOverdue() bool { return v.Rule == Overdue || v.Rule == Stalled }
 
 // StartOf returns when a status began that the partition has reached now. An alarm dates from its cause.
-func (f *Facts) StartOf(status Status, now Time) Time {
+func (f *Facts) StartOf(status health.Status, now Time) Time {
 	switch status {
-	case StatusUncommitted:
+	case health.StatusUncommitted:
 		return cmp.Or(f.Owner.Since, now)
-	case StatusUnread, StatusStalled:
+	case health.StatusUnread, health.StatusStalled:
 		return cmp.Or(f.Records.WaitingSince, f.Records.StuckSince, f.Owner.GoneSince, now)
 	}
 	return now

@@ -1,5 +1,7 @@
 package diagnosis
 
+import "github.com/offset-sidecar/offset-sidecar/health"
+
 // News is what a report knows about a partition that may have changed since the last scan.
 type News struct {
 	Paused    bool
@@ -30,45 +32,57 @@ const (
 	BetweenCrashes // they have left, but keep returning
 )
 
+// MembersOf returns whether a group's consumers have left. A group of manually assigned consumers is always Empty, and
+// has no protocol type.
+func MembersOf(state, protocolType string, isCrashing bool) Members {
+	switch {
+	case state != "Empty" || protocolType == "":
+		return MayBeRunning
+	case isCrashing:
+		return BetweenCrashes
+	}
+	return AllLeft
+}
+
 // Revise returns a partition's status in a report, given that of the last scan. It raises no alarm of its own.
-func Revise(scanned Status, news News) Status {
+func Revise(scanned health.Status, news News) health.Status {
 	return reviseForMembers(reviseForRecords(scanned, news), news.Members, news.Remaining == NoLag)
 }
 
-func reviseForRecords(scanned Status, news News) Status {
-	wasWithheld := scanned == StatusPaused || news.Seeking
+func reviseForRecords(scanned health.Status, news News) health.Status {
+	wasWithheld := scanned == health.StatusPaused || news.Seeking
 	hasLag := news.Remaining == RecordsRemain || news.Remaining == NothingReadable
 
 	switch {
 	case news.Paused:
-		return StatusPaused
-	case news.Remaining == NoLag && scanned == StatusMoving:
-		return StatusMoving
+		return health.StatusPaused
+	case news.Remaining == NoLag && scanned == health.StatusMoving:
+		return health.StatusMoving
 	case news.Remaining == NoLag:
-		return StatusIdle
+		return health.StatusIdle
 	case wasWithheld && hasLag:
-		return StatusMoving
+		return health.StatusMoving
 	case wasWithheld:
-		return StatusUnknown
-	case scanned == StatusIdle && news.Remaining == RecordsRemain:
-		return StatusMoving
-	case scanned == StatusIdle && news.Remaining == UnknownLag:
-		return StatusUnknown
+		return health.StatusUnknown
+	case scanned == health.StatusIdle && news.Remaining == RecordsRemain:
+		return health.StatusMoving
+	case scanned == health.StatusIdle && news.Remaining == UnknownLag:
+		return health.StatusUnknown
 	}
 	return scanned
 }
 
 // reviseForMembers replaces the statuses that imply a consumer, once all have left.
-func reviseForMembers(status Status, members Members, isCaughtUp bool) Status {
+func reviseForMembers(status health.Status, members Members, isCaughtUp bool) health.Status {
 	switch {
 	case members == MayBeRunning:
 		return status
-	case status == StatusStalled && members == AllLeft:
-		return StatusUnread
-	case status == StatusMoving && isCaughtUp:
-		return StatusIdle
-	case status == StatusMoving:
-		return StatusUnknown
+	case status == health.StatusStalled && members == AllLeft:
+		return health.StatusUnread
+	case status == health.StatusMoving && isCaughtUp:
+		return health.StatusIdle
+	case status == health.StatusMoving:
+		return health.StatusUnknown
 	}
 	return status
 }
@@ -92,26 +106,26 @@ const (
 )
 
 // ReviseGroup is like Revise for a group in a list, which does not know its partitions.
-func ReviseGroup(scanned Status, news GroupNews) Status {
+func ReviseGroup(scanned health.Status, news GroupNews) health.Status {
 	status := scanned
 	switch {
 	case news.Pause == FullyPaused:
-		status = StatusPaused
+		status = health.StatusPaused
 	case news.Pause == PartlyPaused:
-		status = max(scanned, StatusPaused)
-	case news.Pause == NotPaused && scanned == StatusPaused:
-		status = StatusMoving
+		status = max(scanned, health.StatusPaused)
+	case news.Pause == NotPaused && scanned == health.StatusPaused:
+		status = health.StatusMoving
 	}
 	return reviseForMembers(status, news.Members, news.IsCaughtUp)
 }
 
 // ReviseAdvanced returns the status of a partition whose offset has advanced since the last scan.
-func ReviseAdvanced(scanned Status) Status {
+func ReviseAdvanced(scanned health.Status) health.Status {
 	switch scanned {
-	case StatusIdle, StatusMoving:
-		return StatusMoving
-	case StatusBehind:
-		return StatusBehind
+	case health.StatusIdle, health.StatusMoving:
+		return health.StatusMoving
+	case health.StatusBehind:
+		return health.StatusBehind
 	}
-	return StatusUnknown
+	return health.StatusUnknown
 }

@@ -1,5 +1,7 @@
 package diagnosis
 
+import "github.com/offset-sidecar/offset-sidecar/health"
+
 // Rule identifies one of the [Rules].
 type Rule uint8
 
@@ -24,7 +26,7 @@ const (
 // Verdict is a partition's status, and the rule that has decided it.
 type Verdict struct {
 	Rule   Rule
-	Status Status
+	Status health.Status
 }
 
 // Judge returns the verdict of the first rule that applies.
@@ -41,13 +43,13 @@ var Rules = [...]struct {
 	Name     string
 	Sentence string
 	applies  func(*Situation) bool
-	status   func(*Situation) Status
+	status   func(*Situation) health.Status
 }{
 	Paused: {
 		Name:     "Paused",
 		Sentence: "If an operator has paused the partition, it is `paused`.",
 		applies:  func(s *Situation) bool { return s.Paused },
-		status:   always(StatusPaused),
+		status:   always(health.StatusPaused),
 	},
 
 	CaughtUp: {
@@ -58,11 +60,11 @@ var Rules = [...]struct {
 			hasReadLastRecord := s.Next == LastRecord && s.hasReader()
 			return s.Next == Nothing || hasReadLastRecord
 		},
-		status: func(s *Situation) Status {
+		status: func(s *Situation) health.Status {
 			if s.ConsumedRecently {
-				return StatusMoving
+				return health.StatusMoving
 			}
-			return StatusIdle
+			return health.StatusIdle
 		},
 	},
 
@@ -70,14 +72,14 @@ var Rules = [...]struct {
 		Name:     "Seeking",
 		Sentence: "If a live seek is under way, it is `moving`.",
 		applies:  func(s *Situation) bool { return s.Seeking },
-		status:   always(StatusMoving),
+		status:   always(health.StatusMoving),
 	},
 
 	Transaction: {
 		Name:     "Transaction",
 		Sentence: "If a reader's next record has been in an open transaction for 30 s, it is `behind`.",
 		applies:  func(s *Situation) bool { return s.Next == InTransaction && s.hasReader() },
-		status:   always(StatusBehind),
+		status:   always(health.StatusBehind),
 	},
 
 	Moved: {
@@ -91,7 +93,7 @@ var Rules = [...]struct {
 		Name:     "Crash loop",
 		Sentence: "If it is in a crash loop and has been stuck for 60 s, it is `stalled`.",
 		applies:  func(s *Situation) bool { return s.isCrashLoop() && s.Stuck >= s.Stall },
-		status:   always(StatusStalled),
+		status:   always(health.StatusStalled),
 	},
 
 	Queued: {
@@ -99,7 +101,7 @@ var Rules = [...]struct {
 		Sentence: "If its consumer is working through a backlog elsewhere, and no earlier owner was overdue at this " +
 			"offset, it follows the group's pace.",
 		applies: func(s *Situation) bool { return s.BusyElsewhere && !s.FollowsOverdue },
-		status:  func(s *Situation) Status { return s.Pace.status() },
+		status:  func(s *Situation) health.Status { return s.Pace.status() },
 	},
 
 	Stalled: {
@@ -108,17 +110,17 @@ var Rules = [...]struct {
 			"`stalled` stands, it is `stalled`.",
 		applies: func(s *Situation) bool {
 			isVeryLate := s.isLate() && s.Wait >= s.Stall
-			isAlarming := isVeryLate || s.Alarm == StatusStalled
+			isAlarming := isVeryLate || s.Alarm == health.StatusStalled
 			return s.Owner == Proven && s.Next == Readable && isAlarming
 		},
-		status: always(StatusStalled),
+		status: always(health.StatusStalled),
 	},
 
 	Overdue: {
 		Name:     "Overdue",
 		Sentence: "If a proven owner has a readable record and is late, it is `not known yet`, but `explain` warns.",
 		applies:  func(s *Situation) bool { return s.Owner == Proven && s.Next == Readable && s.isLate() },
-		status:   always(StatusUnknown),
+		status:   always(health.StatusUnknown),
 	},
 
 	Uncommitted: {
@@ -128,24 +130,24 @@ var Rules = [...]struct {
 		applies: func(s *Situation) bool {
 			hasWork := s.Next == Readable || s.Next == NoOffset
 			isVeryLate := s.isLate() && s.Wait >= s.Window
-			isAlarming := isVeryLate || s.Alarm == StatusUncommitted
+			isAlarming := isVeryLate || s.Alarm == health.StatusUncommitted
 			return s.Owner == Unproven && hasWork && isAlarming
 		},
-		status: always(StatusUncommitted),
+		status: always(health.StatusUncommitted),
 	},
 
 	Unread: {
 		Name:     "Unread",
 		Sentence: "If it has had no owner for 100 s, has been stuck for 100 s and is late, it is `unread`.",
 		applies:  func(s *Situation) bool { return s.Unowned >= s.Window && s.Stuck >= s.Window && s.isLate() },
-		status:   always(StatusUnread),
+		status:   always(health.StatusUnread),
 	},
 
 	OwnerGone: {
 		Name:     "Owner gone",
 		Sentence: "If it has no owner and an alarm stands, it keeps that status.",
-		applies:  func(s *Situation) bool { return s.Owner == None && s.Alarm != StatusUnknown },
-		status:   func(s *Situation) Status { return s.Alarm },
+		applies:  func(s *Situation) bool { return s.Owner == None && s.Alarm != health.StatusUnknown },
+		status:   func(s *Situation) health.Status { return s.Alarm },
 	},
 
 	BetweenCommits: {
@@ -159,7 +161,7 @@ var Rules = [...]struct {
 		Name:     "No evidence",
 		Sentence: "Otherwise it is `not known yet`.",
 		applies:  func(*Situation) bool { return true },
-		status:   always(StatusUnknown),
+		status:   always(health.StatusUnknown),
 	},
 }
 
@@ -197,8 +199,8 @@ func (s *Situation) hasReader() bool {
 	return hasLastingOwner || s.Moved
 }
 
-func followTrend(s *Situation) Status { return s.Trend.status() }
+func followTrend(s *Situation) health.Status { return s.Trend.status() }
 
-func always(status Status) func(*Situation) Status {
-	return func(*Situation) Status { return status }
+func always(status health.Status) func(*Situation) health.Status {
+	return func(*Situation) health.Status { return status }
 }

@@ -1,6 +1,10 @@
 package diagnosis
 
-import "time"
+import (
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/health"
+)
 
 // Situation is all that the rules know about a partition. [Terms] defines its words.
 type Situation struct {
@@ -23,9 +27,9 @@ type Situation struct {
 	Wait      time.Duration
 	UsualWait time.Duration
 
-	Trend Direction // of the partition
-	Pace  Direction // of the group
-	Alarm Status    // unknown if none stands
+	Trend Direction     // of the partition
+	Pace  Direction     // of the group
+	Alarm health.Status // unknown if none stands
 }
 
 // Standing is whether a partition has an owner, and whether that is known to commit its progress.

@@ -1,6 +1,10 @@
 package diagnosis
 
-import "time"
+import (
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/health"
+)
 
 const (
 	// maxTrendSpan is the time after which a group that has not lost ground is keeping up.
@@ -20,8 +24,10 @@ const (
 	FallingBehind
 )
 
-func (d Direction) status() Status {
-	return [...]Status{Unmeasured: StatusUnknown, KeepingUp: StatusMoving, FallingBehind: StatusBehind}[d]
+func (d Direction) status() health.Status {
+	return [...]health.Status{
+		Unmeasured: health.StatusUnknown, KeepingUp: health.StatusMoving, FallingBehind: health.StatusBehind,
+	}[d]
 }
 
 // PaceOf returns the direction of a group, given the rates at which records are consumed and produced.

@@ -265,8 +265,7 @@ func TestGroupWithoutUpstreamACLsIsPrivate(t *testing.T) {
 		}
 		listed := w.ReportAll().Groups[0]
 		w.ExpectEqual(listed.Unmirrored, "the sidecar lacks the Read ACL on the group")
-		listed.Status = "idle"
-		w.ExpectEqual(listed.Trouble(), "unmirrored")
+		w.ExpectEqual(listed.Status, "unmirrored")
 	})
 }
 

@@ -148,7 +148,7 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 			c.stop()
 			f.expectProgress()
 		}
-		if r := f.Report(); r.Home != "upstream" || r.Reason != report.ReasonConsumer || r.Type != group.ConsumerType || len(r.Members) != 3 || !strings.Contains(r.Summary, "adopt g --execute") {
+		if r := f.Report(); r.Home != "upstream" || r.Reason != report.ReasonConsumer || r.Type != group.ConsumerType || len(r.Members) != 3 || !strings.Contains(r.Summary, "adopt --execute g") {
 			f.T.Errorf("it is %s (%s), of type %q with %d members: %s", r.Home, r.Reason, r.Type, len(r.Members), r.Summary)
 		}
 		if n := f.Upstream.Count("JoinGroup g"); n > 0 {

@@ -142,7 +142,7 @@ func TestExplainPromisesNoAdoptionInPassthroughMode(t *testing.T) {
 	withSidecar(t, ownership.Modes{Other: ownership.Passthrough}, func(w *sidecar) {
 		r := w.Report()
 		r.Reason = "members"
-		if r.Explain(); strings.Contains(r.Summary, "The sidecars adopt") || !strings.Contains(r.Summary, "adopt g --execute") {
+		if r.Explain(); strings.Contains(r.Summary, "The sidecars adopt") || !strings.Contains(r.Summary, "adopt --execute g") {
 			t.Error(r.Summary)
 		}
 	})
@@ -276,7 +276,7 @@ func TestExplainSuggestsFixWhenDirectConsumerBlocksAdoption(t *testing.T) {
 		}
 		(&fleet{sidecar: w}).requestOwner("here", false)
 		time.Sleep(2 * time.Second)
-		w.expectExplanation("waiting for direct/10.0.0.1", "stop any that connect directly", "handover g --execute")
+		w.expectExplanation("waiting for direct/10.0.0.1", "stop any that connect directly", "handover --execute g")
 	})
 }
 

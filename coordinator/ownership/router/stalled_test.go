@@ -96,7 +96,7 @@ func TestAdoptionWaitsForStalledMember(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withStalledMember(t, kinds, func(f *fleet, stalled *fleetMember) {
 				steps := strings.Join(f.Report().NextSteps, "\n")
-				if !strings.Contains(steps, "'offset-sidecar adopt g --execute'") || !strings.Contains(steps, stalled.name) {
+				if !strings.Contains(steps, "'offset-sidecar adopt --execute g'") || !strings.Contains(steps, stalled.name) {
 					f.T.Errorf("the next steps do not name the member, or do not offer to adopt:\n%s", steps)
 				}
 

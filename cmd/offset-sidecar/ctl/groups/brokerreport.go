@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // brokerReport builds the result of a subcommand from ordinary Kafka requests. It returns errors.ErrUnsupported if only
@@ -98,6 +98,7 @@ func summarize(r *report.Report) report.GroupSummary {
 		Group: r.Group, State: r.State, Type: r.ProtocolType, Kind: r.Type, Members: len(r.Members),
 	}}
 	g.Status = r.Status
+	g.Progress = r.Progress
 	g.SidecarCluster = r.SidecarCluster
 
 	// Of a claimed group, a broker knows only the placeholder member.
@@ -105,7 +106,7 @@ func summarize(r *report.Report) report.GroupSummary {
 		g.Members = unknownCount
 	}
 
-	var uncommitted tracing.Uncommitted
+	var uncommitted health.Uncommitted
 	var totalLag int64
 	isLagKnown := true
 	for _, o := range r.Offsets {
@@ -130,7 +131,7 @@ func summarize(r *report.Report) report.GroupSummary {
 	// Only a watched group has an activity. Any other needs one to say which records its lag leaves out.
 	g.Activity = r.Activity
 	if g.Activity == nil && isLagKnown && uncommitted.Partitions > 0 {
-		g.Activity = &tracing.GroupActivity{LagTrend: []int64{}, Uncommitted: uncommitted}
+		g.Activity = &health.Activity{LagTrend: []int64{}, Uncommitted: uncommitted}
 	}
 	return g
 }

@@ -20,7 +20,10 @@ import (
 // groupsDescribe implements 'groups describe'.
 func groupsDescribe(c *subcommand.Invocation) error {
 	var r report.Report
-	table := func(w io.Writer) error { return admin.WriteGroup(w, &r) }
+	table := func(w io.Writer) error {
+		r.SetStatus()
+		return admin.WriteGroup(w, &r)
+	}
 	rows := func(w *csv.Writer) { writeOffsetsCSV(w, &r) }
 
 	err := showGroup(c, describeFromBroker, &r, table, rows)
@@ -46,9 +49,6 @@ func csvInt(n *int64) string {
 	}
 	return strconv.FormatInt(*n, 10)
 }
-
-// csvCount is csvInt for a count, which may be unknownCount.
-func csvCount(n int) string { return csvInt(new(int64(n))) }
 
 // groupsExplain implements 'groups explain'.
 func groupsExplain(c *subcommand.Invocation) error {

@@ -47,7 +47,7 @@ func groupsList(c *subcommand.Invocation) error {
 
 	var all report.List
 	table := func(w io.Writer) error { return l.writeTable(c, w, &all) }
-	rows := func(w *csv.Writer) { writeListCSV(w, &all) }
+	rows := func(w *csv.Writer) { admin.WriteGroupsCSV(w, &all) }
 	if err := remote.Show(c, fetch, &all, table, rows); err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (l *listing) fromBroker(
 		fmt.Fprintln(c.Stderr, l.denied.list("warning: this login may not see all of these groups:"))
 	}
 	if all.Observation != nil {
-		slices.SortStableFunc(all.Groups, compareTrouble)
+		slices.SortStableFunc(all.Groups, compareWatched)
 	}
 	return all, nil
 }
@@ -247,21 +247,9 @@ func (l *listing) writeTable(c *subcommand.Invocation, w io.Writer, all *report.
 		return admin.WriteGroups(w, all)
 	}
 
-	if err := writeBrokerTable(w, all); err != nil {
+	if err := admin.WriteBrokerGroups(w, all); err != nil {
 		return err
 	}
 	printListHints(c, all)
 	return nil
-}
-
-func writeListCSV(w *csv.Writer, all *report.List) {
-	_ = w.Write([]string{"group", "state", "members", "partitions", "lag", "home", "status"})
-	for _, g := range all.Groups {
-		// A dead group is not a real one, so it would mislead scripts.
-		if g.State == report.DeadState {
-			continue
-		}
-		row := []string{g.Group, g.State, csvCount(g.Members), csvCount(g.Offsets), csvInt(g.Lag), g.Home, g.Status}
-		_ = w.Write(row)
-	}
 }

@@ -107,7 +107,7 @@ func (w *watch) explain(
 	}
 
 	options := w.options()
-	options.AddressFlags = remote.RepeatAddress(c)
+	options.Address.Client = remote.AddressArgs(c)
 	r, err := observe.Explain(ctx, client.Kafka, c.Args[0], options)
 	if err != nil {
 		return nil, err

@@ -15,8 +15,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -59,7 +59,7 @@ func explain(ctx context.Context, cluster source, id string, options Options) (*
 	}
 
 	e.logs.warn(options.Messages, CompleteReports(e.results))
-	e.latest().AddressFlags = options.AddressFlags
+	e.latest().Address = options.Address
 	e.latest().Explain()
 	return e.latest(), nil
 }
@@ -216,8 +216,7 @@ func (e *explanation) replay(ctx context.Context, timeline *offsetslog.Timeline,
 // isClear reports whether watching the group for longer is unlikely to change its diagnosis.
 func (e *explanation) isClear() bool {
 	r := e.latest()
-	activity := cmp.Or(r.Activity, &tracing.GroupActivity{})
-	isCrashing := activity.Blocked != nil && activity.Blocked.CrashLoop
+	activity := cmp.Or(r.Activity, &health.Activity{})
 
 	// Only the second scan reads the log, and can tell a last record from a transaction marker.
 	isFirstScan := e.past == nil && e.readAt.Equal(e.watchedFrom)
@@ -225,7 +224,7 @@ func (e *explanation) isClear() bool {
 	switch {
 	case hasUncheckedLag:
 		return false
-	case isCrashing, !r.CanHaveStatus(), len(r.Offsets)+len(r.Members) == 0:
+	case activity.IsCrashing(), !r.CanHaveStatus(), len(r.Offsets)+len(r.Members) == 0:
 		return true
 	case len(e.turnover[r.Group].departures) > 0, e.isInDoubt():
 		return false

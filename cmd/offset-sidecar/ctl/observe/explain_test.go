@@ -175,8 +175,8 @@ func TestListFindsACrashLoopBeforeTheFirstCommit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if row := (report.GroupSummary{Activity: results[0].Activity}); row.Trouble() != "crashing" {
-			t.Errorf("got %+v", row.Activity)
+		if results[0].Status != "crashing" {
+			t.Errorf("got %q, with %+v", results[0].Status, results[0].Activity)
 		}
 	})
 }
@@ -184,7 +184,7 @@ func TestListFindsACrashLoopBeforeTheFirstCommit(t *testing.T) {
 func TestAdvisedCommandsNameTheAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		options := defaults
-		options.AddressFlags = " --bootstrap kafka:9092"
+		options.Address.Client = []string{"--bootstrap", "kafka:9092"}
 		r, err := explain(t.Context(), world{age: hour, stuckAt: 5 * minute}.start(), "g", options)
 		if err != nil {
 			t.Fatal(err)

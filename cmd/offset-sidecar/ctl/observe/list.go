@@ -9,7 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
@@ -60,7 +60,8 @@ func list(
 	// The rules count the members that are lost at an offset, so they miss a crash loop before the first commit.
 	for _, r := range CompleteReports(w.results) {
 		if r.CanHaveStatus() && !hasCommitted(r) && w.turnover[r.Group].exceedsRestarts() {
-			r.Activity = &tracing.GroupActivity{LagTrend: []int64{}, Blocked: &tracing.Blocked{CrashLoop: true}}
+			r.Activity = &health.Activity{LagTrend: []int64{}, Blocked: &health.Blocked{CrashLoop: true}}
+			r.Explain()
 		}
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
 // Compaction, or the limit on reading, can leave a history that shows neither how often a group commits nor when it
@@ -70,10 +71,10 @@ func (e *explanation) isInDoubt() bool {
 
 	undated := e.past.undatedOffsets(e.latest())
 	return slices.ContainsFunc(e.latest().Offsets, func(o group.OffsetDescription) bool {
-		switch diagnosis.StatusOf(o.Status) {
-		case diagnosis.StatusUnknown:
+		switch health.StatusOf(o.Status) {
+		case health.StatusUnknown:
 			return o.Lag != nil && *o.Lag > 0
-		case diagnosis.StatusStalled:
+		case health.StatusStalled:
 			return undated[partitionOf(&o)] && o.Behind != nil && *o.Behind < maxPlausibleWait.Seconds()
 		}
 		return false

@@ -24,8 +24,7 @@ const (
 
 // Options controls a watch.
 type Options struct {
-	// AddressFlags are added to the commands that Explain advises. See [report.Report.AddressFlags].
-	AddressFlags string
+	Address report.Address // for the commands that Explain advises
 
 	Limit time.Duration
 	// Insist makes Explain watch even if it has the history, should that be inconclusive.

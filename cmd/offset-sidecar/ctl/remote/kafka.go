@@ -209,6 +209,16 @@ func (k *Kafka) WrapErr(what string, err error) error {
 	return fmt.Errorf("%s: %s: %w", k.Label, phrase.Escape(what), err)
 }
 
+// AddressArgs returns the arguments that make a suggested command reach the same cluster.
+func AddressArgs(c *subcommand.Invocation) (args []string) {
+	for _, name := range []string{"config", "admin", "bootstrap", "command-config"} {
+		if c.IsSet(name) {
+			args = append(args, "--"+name, c.String(name))
+		}
+	}
+	return args
+}
+
 // RepeatAddress returns the flags that make a suggested command reach the same cluster.
 func RepeatAddress(c *subcommand.Invocation) string {
 	return RepeatFlags(c, "config", "admin", "bootstrap", "command-config")
