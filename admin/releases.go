@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"text/tabwriter"
@@ -27,11 +28,7 @@ func WriteReleases(w io.Writer, releases []lag.Release) error {
 		if !r.Left.IsZero() {
 			left = phrase.ExactTime(r.Left)
 		}
-		undo := r.Undo
-		if undo == "" {
-			undo = "no undo: " + r.NoUndo
-		}
-		phrase.Fprintf(t, "%s\t%s\t%s\t%s\n", DescribeRelease(&r), joined, left, undo)
+		phrase.Fprintf(t, "%s\t%s\t%s\t%s\n", DescribeRelease(&r), joined, left, DescribeUndo(&r))
 	}
 	return t.Flush()
 }
@@ -47,3 +44,6 @@ func DescribeRelease(r *lag.Release) string {
 	}
 	return text
 }
+
+// DescribeUndo returns the command that replays a release, or why there is none.
+func DescribeUndo(r *lag.Release) string { return cmp.Or(r.Undo, "no undo: "+r.NoUndo) }

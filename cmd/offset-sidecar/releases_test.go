@@ -9,6 +9,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // rollOut replaces every pod and its consumer, one at a time.
@@ -55,6 +57,12 @@ func TestBadReleaseIsUndoneAfterItsRollback(t *testing.T) {
 			t.Fatalf("after a rollout at %v and its rollback, the releases are %+v", began, history.Releases)
 		}
 
+		for format, want := range map[string]string{"table": bad.Undo, "json": bad.Undo, "csv": "release_left,revision bad"} {
+			if out := pod.Output("groups", "history", a.name, "--events", "-o", format); !strings.Contains(out, want) {
+				t.Errorf("the events lack %q:\n%s", want, out)
+			}
+		}
+
 		for partition, offset := range history.AsOf(bad.UndoTo) {
 			if offset.Offset < good[partition] {
 				t.Errorf("partition %d is rewound to %d, although the first release had committed %d",
@@ -64,5 +72,29 @@ func TestBadReleaseIsUndoneAfterItsRollback(t *testing.T) {
 		}
 		pod.Output(append(strings.Fields(bad.Undo)[1:], "--execute")...)
 		wait.NoError(t, a.checkRewound)
+	})
+}
+
+func TestHistoryEndsAtUntil(t *testing.T) {
+	t.Parallel()
+	runOnCluster(t, "commits and releases", func(t *testing.T, cluster *sidecartest.Cluster) {
+		g := newConsumerGroup(t, cluster, classicProtocol)
+		pod := cluster.Pods[0]
+		g.joinAll(cluster.Pods[:1], kgo.ClientID("app-v1-7"))
+		g.commitAll(111)
+		time.Sleep(time.Minute)
+		g.commitAll(222)
+		g.join(cluster.Pods[1], kgo.ClientID("app-v2-8"))
+		g.awaitBalance()
+
+		commits := pod.Output("groups", "history", g.name, "--until", "30s", "-o", "csv")
+		events := pod.Output("groups", "history", g.name, "--until", "30s", "--events")
+		if !strings.Contains(commits, ",111\n") || strings.Contains(commits, ",222\n") ||
+			!strings.Contains(events, "app-v1") || strings.Contains(events, "app-v2") {
+			t.Errorf("want only the first commit and release, got:\n%s%s", commits, events)
+		}
+		if pod.Command("groups", "history", g.name, "--since", "1m", "--until", "2m").Wait(t) != exit.Usage {
+			t.Error("a period that ends before it starts is accepted")
+		}
 	})
 }

@@ -3,6 +3,7 @@
 package kubernetes
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -47,5 +48,46 @@ func TestUndoAfterBadDeployOfSinglePod(t *testing.T) {
 		if repeated := slices.Contains(repeats, r.record); repeated == (r.pod == good.Metadata.Name) {
 			t.Fatalf("record %d of pod %s: repeated is %v; the good pod was %s", r.record, r.pod, repeated, good.Metadata.Name)
 		}
+	}
+}
+
+// The test uses nothing but what the commands print, although no pod of the bad release or before it is left.
+func TestRolledBackReleaseIsFoundAndUndone(t *testing.T) {
+	a := newApp(t)
+	a.install()
+	badYAML := a.manifest(current, a.deploymentOf(a.name, "app: "+a.name, 3, "-session-timeout=44s"))
+	a.step("bad deploy", 3, func() { a.rollOut(badYAML) })
+	var badPods []string
+	for _, p := range a.pods() {
+		badPods = append(badPods, p.Metadata.Name)
+	}
+	a.step("rollback", 3, func() {
+		a.kubectl("rollout", "undo", "deployment/"+a.name)
+		a.waitForRollout("deployment/" + a.name)
+	})
+	reports := a.records.since(0)
+
+	// The bad release is the only one that has left.
+	hasLeft := regexp.MustCompile(`(?m)^revision (\S+) +\S+ \S+ +\d\S+ \S+ +offset-sidecar (groups undo .*)$`)
+	events, err := a.sidecarCommand(a.pods()[0], "groups", "history", a.namespace, "--events")
+	t.Log(events)
+	check(t, err)
+	found := hasLeft.FindAllStringSubmatch(events, -1)
+	if len(found) != 1 || !strings.Contains(badPods[0], found[0][1]) {
+		t.Fatalf("want one release that has left, that of the pod %s", badPods[0])
+	}
+
+	repeats, _ := a.step("undo", 3, func() {
+		out, err := a.sidecarCommand(a.pods()[0], append(strings.Fields(found[0][2]), "--execute")...)
+		t.Log(out)
+		check(t, err)
+	})
+	for _, r := range reports {
+		if slices.Contains(badPods, r.pod) && !slices.Contains(repeats, r.record) {
+			t.Fatalf("record %d of the bad pod %s was not replayed", r.record, r.pod)
+		}
+	}
+	if slices.Contains(repeats, reports[0].record) {
+		t.Error("the undo has gone back to the start of the good release")
 	}
 }

@@ -23,10 +23,6 @@ func Command(p *subcommand.Program) *cli.Command {
 
 // inspectCommands returns the subcommands that report on groups.
 func inspectCommands(p *subcommand.Program) []*cli.Command {
-	since := []cli.Flag{&cli.StringFlag{
-		Name:  "since",
-		Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp,
-	}}
 
 	return []*cli.Command{
 		withPartialSuccessHelp(p.NewCommand("list",
@@ -47,7 +43,7 @@ func inspectCommands(p *subcommand.Program) []*cli.Command {
 				"2m if Kafka's history is unavailable")),
 		p.NewCommand("history GROUP",
 			"show a group's commit history, newest first",
-			groupsHistory, limitFlags(), since, eventsFlag, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
+			groupsHistory, limitFlags(), historyPeriodFlags(), eventsFlag, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
 		peekCommand(p),
 		rangeCommand(p),
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // sourcedHistory is the output of 'groups history'.
@@ -28,22 +27,19 @@ func groupsHistory(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	var since time.Time
-	if text := c.String("since"); text != "" {
-		since, err = phrase.ParseTime(text, time.Now())
-		if err != nil {
-			return exit.UsageError(fmt.Errorf("--since: %w", err))
-		}
+	period, err := parseHistoryPeriod(c)
+	if err != nil {
+		return err
 	}
 
 	if c.Bool("events") {
-		return showEvents(c, &q, since.Truncate(time.Millisecond))
+		return showEvents(c, &q, period)
 	}
 
 	// Show passes the history through JSON, which drops fields that the table needs. So the original is kept too.
 	var found *sourcedHistory
 	fetch := func() (remote.Response, error) {
-		found, err = readHistory(c, &q, since.Truncate(time.Millisecond))
+		found, err = readHistory(c, &q, period)
 		if err != nil {
 			return remote.Response{}, err
 		}
@@ -54,11 +50,15 @@ func groupsHistory(c *subcommand.Invocation) error {
 	var decoded sourcedHistory
 	defer warnIfTruncated(c, &decoded.CommitHistory)
 	table := func(w io.Writer) error {
-		printHistorySource(c, decoded.Source, since)
+		printHistorySource(c, decoded.Source, period)
 		if err := admin.WriteHistory(w, &found.CommitHistory); err != nil {
 			return err
 		}
-		printLastMistake(c, &q, found.Changes())
+
+		// A later commit may have repaired what looks like a mistake.
+		if period.until.IsZero() {
+			printLastMistake(c, &q, found.Changes())
+		}
 		return nil
 	}
 	rows := func(w *csv.Writer) { writeHistoryCSV(w, &decoded.CommitHistory) }
@@ -66,7 +66,7 @@ func groupsHistory(c *subcommand.Invocation) error {
 }
 
 // printHistorySource introduces the table. It writes to stderr, because scripts may parse the table.
-func printHistorySource(c *subcommand.Invocation, source string, since time.Time) {
+func printHistorySource(c *subcommand.Invocation, source string, period historyPeriod) {
 	switch source {
 	case sourceBoth:
 		fmt.Fprintln(c.Stderr, "source: the sidecars' history, and Kafka's as far as it is not compacted")
@@ -75,8 +75,8 @@ func printHistorySource(c *subcommand.Invocation, source string, since time.Time
 	default:
 		fmt.Fprintln(c.Stderr, "source: the sidecars' history; for a mirrored group, --source kafka shows Kafka's")
 	}
-	if !since.IsZero() {
-		phrase.Fprintf(c.Stderr, "since %s:\n", phrase.ExactTime(since))
+	if bounds := period.describe(); bounds != "" {
+		fmt.Fprintln(c.Stderr, bounds+":")
 	}
 }
 

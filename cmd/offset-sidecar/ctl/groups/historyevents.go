@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
@@ -22,59 +21,69 @@ import (
 )
 
 var eventsFlag = []cli.Flag{&cli.BoolFlag{
-	Name: "events", Usage: "list only the changes that operators have made, with their names and reasons",
+	Name:  "events",
+	Usage: "list only the changes that operators have made, and the application's releases, each with its undo",
 }}
 
 // eventList is the output of 'groups history --events'.
 type eventList struct {
-	Group  string        `json:"group"`
-	Events []group.Event `json:"events"` // newest first
+	Group    string        `json:"group"`    // the group id
+	Events   []group.Event `json:"events"`   // the changes that operators have made, newest first
+	Releases []lag.Release `json:"releases"` // the application's releases, the one that joined last first
 }
 
 // showEvents implements 'groups history --events'.
-func showEvents(c *subcommand.Invocation, q *historyQuery, since time.Time) error {
+func showEvents(c *subcommand.Invocation, q *historyQuery, period historyPeriod) error {
 	fetch := func() (remote.Response, error) {
-		events, err := readEvents(c, q, since)
+		history, err := readEvents(c, q, period)
 		if err != nil {
 			return remote.Response{}, err
 		}
-		return remote.ResponseOf("the events", eventList{q.group, events})
+		releases := append([]lag.Release{}, history.Releases...)
+		return remote.ResponseOf("the events", eventList{q.group, history.AllEvents(), releases})
 	}
 
 	var list eventList
-	table := func(w io.Writer) error { return admin.WriteEvents(w, list.Events) }
+	table := func(w io.Writer) error {
+		return errors.Join(admin.WriteEvents(w, list.Events), admin.WriteReleases(w, list.Releases))
+	}
 	rows := func(w *csv.Writer) { writeEventsCSV(w, &list) }
 	return remote.Show(c, fetch, &list, table, rows)
 }
 
-func readEvents(c *subcommand.Invocation, q *historyQuery, since time.Time) ([]group.Event, error) {
-	history, err := readHistory(c, q, since)
+// readEvents returns a history for the sake of its events and releases.
+func readEvents(c *subcommand.Invocation, q *historyQuery, period historyPeriod) (*lag.CommitHistory, error) {
+	history, err := readHistory(c, q, period)
 	if err == nil {
 		defer warnOfOtherRewinds(c, &history.CommitHistory)
 	}
 	if err == nil && history.Source != sourceKafka {
-		return history.AllEvents(), nil
+		return &history.CommitHistory, nil
 	}
 
-	// The sidecars serve no history for a group without commits, but its report has the events.
-	recorded := &lag.CommitHistory{}
+	// The sidecars serve no history for a group without commits, but its report has the events and releases.
+	recorded := &lag.CommitHistory{Group: q.group, Now: time.Now()}
 	if q.source != sourceKafka {
-		recorded.AddEvents(eventsInReport(c))
+		r := reportOrNothing(c)
+		recorded.AddEvents(r.Events)
+		recorded.SuggestUndos(remote.AddressArgs(c))
 	}
-	hasEvents := len(recorded.Events) > 0
-	recorded.Filter(since, q.topics...)
+	hasEvents := len(recorded.Events)+len(recorded.Releases) > 0
+	recorded.Filter(period.since, q.topics...)
+	recorded.EndAt(period.until)
 
 	switch {
 	case err != nil && !hasEvents:
 		return nil, err
 	case err != nil:
-		return recorded.AllEvents(), nil
+		return recorded, nil
 	case !hasEvents:
 		fmt.Fprintln(c.Stderr, "source: Kafka's history, which shows deletions and some resets of classic groups, "+
 			"but no names or reasons; omit --events to see every rewind")
 	}
 	history.Events = recorded.Events
-	return history.AllEvents(), nil
+	history.Releases = recorded.Releases
+	return &history.CommitHistory, nil
 }
 
 // warnOfOtherRewinds points to the rewinds that the list of events leaves out.
@@ -86,8 +95,8 @@ func warnOfOtherRewinds(c *subcommand.Invocation, history *lag.CommitHistory) {
 	}
 }
 
-// eventsInReport returns the events in the sidecars' report on the GROUP argument, if there is one.
-func eventsInReport(c *subcommand.Invocation) []group.Event {
+// reportOrNothing returns the sidecars' report on the GROUP argument, which is empty if there is none.
+func reportOrNothing(c *subcommand.Invocation) *report.Report {
 	noFallback := func(context.Context, *subcommand.Invocation, *sidecars.Client, *sidecars.Server) (any, error) {
 		return nil, errors.ErrUnsupported
 	}
@@ -96,24 +105,24 @@ func eventsInReport(c *subcommand.Invocation) []group.Event {
 	if resp, err := reportFetcher(c, api.GroupView, noFallback)(); err == nil {
 		_ = resp.Decode(&r)
 	}
-	return r.Events
+	return &r
 }
 
+// writeEventsCSV writes the events, and then a row for each time at which a release joined or left.
 func writeEventsCSV(w *csv.Writer, list *eventList) {
 	_ = w.Write([]string{"group", "at", "action", "details", "user", "reason"})
-	for _, e := range list.Events {
-		_ = w.Write([]string{
-			list.Group, e.At.Format(time.RFC3339Nano), string(e.Action), admin.DescribeEvent(&e),
-			csvText(e.User), csvText(e.Reason),
-		})
+	write := func(at time.Time, action, details string, by group.Author) {
+		phrase.WriteCSV(w, list.Group, at.Format(time.RFC3339Nano), action, phrase.Escape(details),
+			phrase.Escape(by.User), phrase.Escape(by.Reason))
 	}
-}
 
-// csvText keeps a spreadsheet from taking a text for a formula, and a terminal from taking it for a control sequence.
-func csvText(text string) string {
-	text = phrase.Escape(text)
-	if strings.IndexAny(text, "=+-@") == 0 {
-		return "'" + text
+	for _, e := range list.Events {
+		write(e.At, string(e.Action), admin.DescribeEvent(&e), e.Author)
 	}
-	return text
+	for _, r := range list.Releases {
+		if !r.Left.IsZero() {
+			write(r.Left, "release_left", admin.DescribeRelease(&r), group.Author{})
+		}
+		write(r.Joined, "release_joined", admin.DescribeRelease(&r)+"; "+admin.DescribeUndo(&r), group.Author{})
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -19,17 +20,16 @@ import (
 type historyReader struct {
 	invocation *subcommand.Invocation
 	query      *historyQuery
-	// since is zero if the whole history is wanted.
-	since time.Time
+	historyPeriod
 	// Without --bootstrap, client is nil until Kafka's history is needed, because the client port may require a login.
 	client *sidecars.Client
 }
 
 // readHistory returns the sidecars' history. If that does not cover the period, it adds Kafka's.
-func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*sourcedHistory, error) {
+func readHistory(c *subcommand.Invocation, q *historyQuery, period historyPeriod) (*sourcedHistory, error) {
 	ctx, stop := c.Interruptible()
 	defer stop()
-	reader := &historyReader{invocation: c, query: q, since: since}
+	reader := &historyReader{invocation: c, query: q, historyPeriod: period}
 	defer reader.close()
 
 	if c.IsSet("bootstrap") {
@@ -47,7 +47,11 @@ func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*s
 	if local == nil {
 		return reader.kafkaOnly(ctx, err)
 	}
-	return reader.complete(ctx, local)
+
+	// Later commits help to tell Kafka's copies from their originals, so they are dropped last.
+	history, err := reader.complete(ctx, local)
+	history.EndAt(period.until)
+	return history, err
 }
 
 func (r *historyReader) close() {
@@ -79,7 +83,7 @@ func (r *historyReader) readKafka(ctx context.Context, local *lag.CommitHistory)
 
 	history := &lag.CommitHistory{Group: r.query.group, Now: time.Now()}
 	err := readKafkaHistory(ctx, r.invocation, r.client, r.query, local, func(log *offsetslog.Log) error {
-		period, err := log.Since(ctx, r.since, r.query.selects)
+		period, err := log.Between(ctx, r.since, r.until, r.query.selects)
 		if err != nil {
 			return err
 		}
@@ -103,7 +107,7 @@ func (r *historyReader) kafkaOnly(ctx context.Context, localErr error) (*sourced
 		if localErr != nil {
 			return nil, localErr
 		}
-		if r.since.IsZero() && len(r.query.topics) == 0 {
+		if r.since.IsZero() && r.until.IsZero() && len(r.query.topics) == 0 {
 			return nil, noKafkaHistoryError(ctx, r.client.Kafka, r.query.group)
 		}
 	}
@@ -116,6 +120,7 @@ func (r *historyReader) complete(ctx context.Context, local *lag.CommitHistory) 
 	localStart := startOf(local)
 	local.HideBackdated()
 	local.Filter(r.since, r.query.topics...)
+	local.SuggestUndos(remote.AddressArgs(r.invocation))
 
 	// An import stands for commits that went directly to Kafka.
 	hasImports := slices.ContainsFunc(local.Commits, func(c group.Commit) bool { return c.Imported })

@@ -115,12 +115,13 @@ func (p *undoPlan) backdateLateCopies() {
 	}
 }
 
-// findCopies returns the partitions whose commit in Kafka the sidecars have too. Their clock then decides its time.
+// findCopies returns the partitions whose commit in Kafka the sidecars have too. Their clock then decides its time,
+// however far the broker's is behind.
 func (p *undoPlan) findCopies() map[group.Partition]bool {
 	isCopy := map[group.Partition]bool{}
 	for _, c := range p.local.Commits {
 		theirs := p.kafka.Commits[c.TopicPartition()]
-		if theirs.Offset == c.Offset && theirs.At.Sub(c.At).Abs() <= clockSkew {
+		if theirs.Offset == c.Offset && theirs.At.Sub(c.At) <= clockSkew {
 			isCopy[c.TopicPartition()] = true
 		}
 	}

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// clockSkew is how far apart the clocks of the sidecars and the brokers may be.
-	clockSkew = time.Second
+	clockSkew = lag.ClockSkew
+
 	// maxCopyDelay is how long a commit takes to reach Kafka, with the default --mirror-every.
 	maxCopyDelay = 5 * time.Second
 	// refineTimeout limits the search for later commits in Kafka's history, if the sidecars have a complete plan.

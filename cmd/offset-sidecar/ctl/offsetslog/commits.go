@@ -18,7 +18,7 @@ const (
 	// A range with fewer than one record in so many offsets has been compacted, and so has all before it.
 	sparseRatio = 10
 
-	// The limits of the result of Since.
+	// The limits of the result of Between.
 	maxCommits       = 100_000
 	maxMetadataBytes = 16 << 20
 )
@@ -97,7 +97,7 @@ func (l *Log) AsOf(
 // keeps the offsets, so there may be billions before it, and each fetch among them returns the same few records.
 func isSparse(records, from, to int64) bool { return records < (to-from)/sparseRatio }
 
-// Period is a group's commits and deletions from some time on.
+// Period is a group's commits and deletions between two times.
 type Period struct {
 	Commits []group.Commit // newest first
 	Omitted int            // the number of older ones that do not fit
@@ -107,8 +107,8 @@ type Period struct {
 	lacksStart bool // earlier records may show what the first commits have changed
 }
 
-// Since returns the period from a time to the end, in the selected partitions.
-func (l *Log) Since(ctx context.Context, since time.Time, selected func(group.Partition) bool) (*Period, error) {
+// Between returns a period in the selected partitions. A zero until means the end of the log.
+func (l *Log) Between(ctx context.Context, since, until time.Time, selected func(group.Partition) bool) (*Period, error) {
 	first, err := l.listOffset(ctx, max(0, since.UnixMilli()))
 	if err != nil {
 		return nil, err
@@ -116,16 +116,16 @@ func (l *Log) Since(ctx context.Context, since time.Time, selected func(group.Pa
 
 	// The records before that time have the open transactions, the offsets and the members with which it starts.
 	from := max(l.start, first-minStep)
-	period, err := l.readPeriod(ctx, from, since, selected)
+	period, err := l.readPeriod(ctx, from, since, until, selected)
 	if err != nil || !period.lacksStart || from == l.start {
 		return period, err
 	}
 	l.done = 0
-	return l.readPeriod(ctx, max(l.start, first-maxStep), since, selected)
+	return l.readPeriod(ctx, max(l.start, first-maxStep), since, until, selected)
 }
 
 func (l *Log) readPeriod(
-	ctx context.Context, from int64, since time.Time, selected func(group.Partition) bool,
+	ctx context.Context, from int64, since, until time.Time, selected func(group.Partition) bool,
 ) (*Period, error) {
 	p := &Period{Commits: []group.Commit{}, Earlier: map[group.Partition]group.Commit{}}
 	jumps := group.NewJumps(l.group)
@@ -136,6 +136,9 @@ func (l *Log) readPeriod(
 			return
 		}
 		jumps.AddCommit(&c)
+		if !until.IsZero() && c.At.After(until) {
+			return
+		}
 		if c.At.Before(since) {
 			p.Earlier[c.TopicPartition()] = c
 			return

@@ -90,7 +90,7 @@ func TestAsOfStartsNearTheTime(t *testing.T) {
 
 func TestSinceKeepsTheNewestCommits(t *testing.T) {
 	l, _ := openLog(t, slices.Concat(repeated(3, "g", 10), repeated(maxCommits+5, "g", 20))...)
-	p := must(l.Since(t.Context(), time.Unix(20, 0), all))
+	p := must(l.Between(t.Context(), time.Unix(20, 0), time.Time{}, all))
 	if len(p.Commits) != maxCommits || p.Omitted != 5 || p.Commits[0].Offset != maxCommits+4 {
 		t.Errorf("got %d commits and %d omitted", len(p.Commits), p.Omitted)
 	}
@@ -102,7 +102,7 @@ func TestSearchReachesPastTheCommitsOfOtherGroups(t *testing.T) {
 		[]*kgo.Record{commit("g", "t", -2, 30)}, repeated(2*minStep, "other", 40))...)
 	partition := group.Partition{Topic: "t"}
 
-	if p := must(l.Since(t.Context(), time.Unix(30, 0), all)); p.Earlier[partition].Offset != 41 {
+	if p := must(l.Between(t.Context(), time.Unix(30, 0), time.Time{}, all)); p.Earlier[partition].Offset != 41 {
 		t.Errorf("the offset before the deletion is missing in %+v", p)
 	}
 	if s := must(l.AsOf(t.Context(), time.Unix(50, 0), nil, all)); s.Commits[partition].At.Unix() != 30 {
