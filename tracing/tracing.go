@@ -22,11 +22,12 @@ const scope = "github.com/offset-sidecar/offset-sidecar"
 // Config configures [Telemetry]. The name functions are injected so that this package need not import the Kafka
 // protocol.
 type Config struct {
-	Version   string
-	APIName   func(key int16) string  // "Fetch" for 1, "" for a key without a name
-	ErrorName func(code int16) string // "NOT_COORDINATOR" for 16
-	Cluster   string                  // the sidecar cluster's name, used as a label value
-	Families  []string                // the subset of Families to export
+	Version           string
+	APIName           func(key int16) string  // "Fetch" for 1, "" for a key without a name
+	ErrorName         func(code int16) string // "NOT_COORDINATOR" for 16
+	Cluster           string                  // the sidecar cluster's name, used as a label value
+	Families          []string                // the subset of Families to export
+	SharesEnvironment bool                    // as in TracerConfig
 	// BeforeCollect is called before each collection, to update gauges that are computed on demand. It may be nil.
 	BeforeCollect func()
 	// Checks calls yield for each /readyz check. It may be nil.

@@ -119,6 +119,7 @@ func (s *Sidecar) openTelemetry() (err error) {
 	s.telemetry, err = tracing.New(tracing.Config{
 		Version: s.config.Version, Cluster: s.config.Cluster, Families: s.config.MetricFamilies,
 		APIName: kmsg.NameForKey, ErrorName: errorName, BeforeCollect: s.updateGauges, Checks: s.eachCheck,
+		SharesEnvironment: s.config.Tracing.SharesEnvironment,
 	}, s.metrics)
 	if err != nil {
 		return err
