@@ -34,7 +34,8 @@ export function showPoint(point, { members, followsLive, markers, unpin }) {
   }
   const offsetItem = p => el('li', {}, el('span', { className: 'muted' }, p.partition + ': '), number(p.offset))
   const topics = [...Map.groupBy(known, p => p.topic)].map(([topic, partitions]) =>
-    el('div', {}, el('b', {}, topic), el('ul', {}, ...partitions.slice(0, maxPartitions).map(offsetItem))))
+    el('div', {}, el('b', {}, topic), el('ul', {}, ...partitions.slice(0, maxPartitions).map(offsetItem)),
+      partitions.length > maxPartitions ? note(`and ${number(partitions.length - maxPartitions)} more`) : ''))
   if (topics.length) {
     out.push(el('details', { open: known.length <= 60 },
       el('summary', {}, `Offsets at this point (${count(known.length, 'partition')})`), ...topics))

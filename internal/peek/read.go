@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
@@ -40,6 +39,8 @@ type Query struct {
 	Count       int
 	KeepRaw     bool // set Record.Raw, which keeps the record's whole batch in memory
 	SkipAborted bool
+	// Leaders, if set, is shared by the queries of one client. Without it, each query fetches its topic's metadata.
+	Leaders *Leaders
 	// OnThrottle, if set, is called before Read waits for a broker's quota.
 	OnThrottle func(wait time.Duration)
 }
@@ -57,17 +58,25 @@ type Page struct {
 // Read returns the selected records without waiting for new ones. With an error, it returns those read so far.
 // It fails at a batch that exceeds the client's option kgo.MaxDecompressBatchBytes.
 func Read(ctx context.Context, client Client, q Query) (*Page, error) {
-	page := &Page{Topic: q.Topic, Partition: q.Partition, Offset: q.Offset, Next: q.Offset, Records: []Record{}}
-	r := reader{client: client, decoder: batch.NewDecoder(client), query: q, page: page}
-	if err := r.locate(ctx); err != nil {
-		return page, err
-	}
+	leaders := cmp.Or(q.Leaders, new(Leaders))
+	startedAt := time.Now()
 	for {
-		if err := r.readMore(ctx); err != nil {
-			return page, fmt.Errorf("reading offset %d: %w", page.Next, err)
+		page := &Page{Topic: q.Topic, Partition: q.Partition, Offset: q.Offset, Next: q.Offset, Records: []Record{}}
+		topic, err := leaders.of(ctx, client, q.Topic)
+		if err != nil {
+			return page, err
 		}
-		if r.isFull() || page.Next >= page.End {
-			return page, nil
+
+		r := reader{client: client, decoder: batch.NewDecoder(client), query: q, page: page, topic: topic}
+		err = r.read(ctx)
+		if err == nil || startedAt.Sub(topic.fetchedAt) < staleAfter {
+			return page, err
+		}
+
+		// The leader may have moved. The next leaders are newer than startedAt, so this is the last repeat.
+		leaders.forget(q.Topic, topic)
+		if ctx.Err() != nil {
+			return page, err
 		}
 	}
 }
@@ -84,39 +93,34 @@ type reader struct {
 	decoder *batch.Decoder
 	query   Query
 	page    *Page
-	topicID [16]byte
+	topic   *topicLeaders
 	leader  *kgo.Broker
 }
 
-func (r *reader) findLeader(ctx context.Context) error {
-	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &r.query.Topic}}}
-	resp, err := req.RequestWith(ctx, r.client)
-	if err != nil || len(resp.Topics) != 1 {
-		return cmp.Or[error](err, kerr.UnknownServerError)
+func (r *reader) read(ctx context.Context) error {
+	if err := r.locate(ctx); err != nil {
+		return err
 	}
-
-	topic := &resp.Topics[0]
-	i := slices.IndexFunc(topic.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool {
-		return p.Partition == r.query.Partition
-	})
-	switch {
-	case topic.ErrorCode != 0:
-		return kerr.ErrorForCode(topic.ErrorCode)
-	case i < 0:
-		return kerr.UnknownTopicOrPartition
-	case topic.Partitions[i].Leader < 0:
-		return kerr.LeaderNotAvailable
+	for {
+		if err := r.readMore(ctx); err != nil {
+			return fmt.Errorf("reading offset %d: %w", r.page.Next, err)
+		}
+		if r.isFull() || r.page.Next >= r.page.End {
+			return nil
+		}
 	}
-	r.topicID = topic.TopicID
-	r.leader = r.client.Broker(int(topic.Partitions[i].Leader))
-	return nil
 }
 
 // locate finds the partition's leader, and the first offset to read.
 func (r *reader) locate(ctx context.Context) error {
-	if err := r.findLeader(ctx); err != nil {
-		return err
+	leader, exists := r.topic.brokers[r.query.Partition]
+	switch {
+	case !exists:
+		return kerr.UnknownTopicOrPartition
+	case leader < 0:
+		return kerr.LeaderNotAvailable
 	}
+	r.leader = r.client.Broker(int(leader))
 
 	req, p := kmsg.NewPtrListOffsetsRequest(), kmsg.NewListOffsetsRequestTopicPartition()
 	p.Partition, p.Timestamp = r.query.Partition, -2 // earliest
@@ -161,7 +165,7 @@ func (r *reader) fetch(ctx context.Context, isolation int8) (*kmsg.FetchResponse
 	req.SessionEpoch = -1
 	req.IsolationLevel = isolation
 	req.Topics = []kmsg.FetchRequestTopic{
-		{Topic: r.query.Topic, TopicID: r.topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
+		{Topic: r.query.Topic, TopicID: r.topic.id, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 	}
 
 	resp, err := r.sendFetch(ctx, req)
