@@ -1,17 +1,21 @@
 """Stands in for a cluster's network and storage add-ons.
 
 It enforces NetworkPolicy with nftables (IPv4 only), and binds each PersistentVolumeClaim to a directory, whose size is
-not enforced. The script kube runs it in the cluster's directory.
+not enforced. The script kube runs it in each node's directory. On a further node, the argument is the first node's
+address.
 """
 import json
 import os
 import shutil
 import ssl
 import subprocess
+import sys
 import threading
 import time
 import urllib.request
 
+IS_FIRST_NODE = len(sys.argv) == 1
+API = "https://%s:6443" % ("127.0.0.1" if IS_FIRST_NODE else sys.argv[1])
 PATHS = {kind: "/api/v1/" + kind for kind in ("pods", "namespaces", "persistentvolumeclaims", "persistentvolumes")}
 PATHS["policies"] = "/apis/networking.k8s.io/v1/networkpolicies"
 
@@ -22,7 +26,7 @@ changed = threading.Event()
 
 
 def call(path, method="GET", body=None):
-    request = urllib.request.Request("https://127.0.0.1:6443" + path, body and json.dumps(body).encode(),
+    request = urllib.request.Request(API + path, body and json.dumps(body).encode(),
                                      {"Content-Type": "application/json"}, method=method)
     return urllib.request.urlopen(request, context=tls)
 
@@ -159,7 +163,8 @@ def main():
             if wanted != applied:
                 subprocess.run(["nft", "-f", "-"], input=wanted, text=True, check=True)
             applied = wanted
-            sync_volumes()
+            if IS_FIRST_NODE:
+                sync_volumes()
         except Exception as e:
             print(repr(e), flush=True)
         time.sleep(0.1)

@@ -51,6 +51,7 @@ func get(path string, v any) error {
 type pod struct {
 	Metadata struct{ Name, DeletionTimestamp string }
 	Spec     struct {
+		NodeName   string
 		Containers []struct {
 			Name string
 			Env  []struct{ Name, Value string }
@@ -109,11 +110,12 @@ func (l logLine) String() string { return fmt.Sprintf("%.12s %s %s", l.time, l.p
 
 // follow collects logs until ctx is done.
 func (l *podLogs) follow(ctx context.Context, namespace string) {
-	pattern := filepath.Join(os.Getenv("KUBE_DIR"), "var-log/pods", namespace+"_*", "*", "*.log")
+	pattern := filepath.Join("var-log/pods", namespace+"_*", "*", "*.log")
 	readers, partial := map[string]*bufio.Reader{}, map[string]string{}
 	for ; ctx.Err() == nil; time.Sleep(pollInterval) {
-		paths, _ := filepath.Glob(pattern)
-		for _, path := range paths {
+		onFirstNode, _ := filepath.Glob(filepath.Join(os.Getenv("KUBE_DIR"), pattern))
+		onWorkers, _ := filepath.Glob(filepath.Join(os.Getenv("KUBE_DIR"), "nodes/*", pattern))
+		for _, path := range slices.Concat(onFirstNode, onWorkers) {
 			if readers[path] != nil {
 				continue
 			}

@@ -1,4 +1,5 @@
-// Package kubernetes tests the sidecar on a real single-node Kubernetes cluster, which the script kube starts.
+// Package kubernetes tests the sidecar on a real Kubernetes cluster, which the script kube starts. It has one node,
+// except in nodes_test.go.
 //
 // The tests need root and the build tag kubernetes (make kubernetes). Each test has its own namespace, which enforces
 // the Pod Security level "restricted". It produces numbered records, and the pods run the program in counter, which
