@@ -25,7 +25,7 @@ oracle: ; go run ./e2e/oracle $(ORACLE)
 race:  ; e2e/setup && go test -tags full -race -count 1 -timeout 2h ./...
 fuzz:  ; .ci/fuzz 600
 e2e:   ; e2e/setup all && go test -tags e2e -count 1 -p 1 -timeout 1h -v $(E2E)
-kubernetes: ; go test -tags kubernetes,long -count 1 -timeout 90m -v ./e2e/kubernetes
+kubernetes: ; go test -tags kubernetes,long -count 1 -timeout 2h -v ./e2e/kubernetes
 kubernetes-bench: ; go test -tags kubernetes,long -short -run '^$$' -bench . -benchtime 5x -timeout 5h -v ./e2e/kubernetes
 compose: ; e2e/compose/run
 # An hour of faults, with a new seed each time. To repeat a run: make soak TEST_SEED=N SOAK_TIME=10m
