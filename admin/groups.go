@@ -42,7 +42,7 @@ func (s *Server) showGroup(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 	defer cancel()
 	report, err := s.probe.Group(ctx, id)
-	s.respond(w, r, report, err, func(w io.Writer) {
+	s.respond(w, r, quoteReport(report), err, func(w io.Writer) {
 		WriteExplanation(w, report)
 		fmt.Fprintln(w)
 		_ = WriteGroup(w, report)

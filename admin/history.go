@@ -23,7 +23,7 @@ import (
 const maxHistoryRows = 1000
 
 // showHistory handles GET /history/G, which lists commits newest first. ?topic=, ?partition=, ?since= and ?until=
-// (RFC 3339) filter them.
+// (RFC 3339) filter them. ?events lists only the events, including those of other tools, and the releases.
 func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	id, ok := groupParam(w, r)
 	if !ok {
@@ -44,11 +44,23 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 	defer cancel()
 	history, err := s.probe.History(ctx, id)
-	if err == nil {
-		history.Filter(since, group.Target{Topic: query.Get("topic"), Partition: int32(partition)})
-		history.EndAt(until)
+	if err != nil {
+		s.respond(w, r, nil, err, nil)
+		return
 	}
-	s.respond(w, r, history, err, func(w io.Writer) {
+
+	history.Filter(since, group.Target{Topic: query.Get("topic"), Partition: int32(partition)})
+	history.EndAt(until)
+	if query.Has("events") {
+		history.Events = history.AllEvents()
+		history.Commits = []group.Commit{}
+		s.respond(w, r, history, nil, func(w io.Writer) {
+			_ = WriteEvents(w, history.Events)
+			_ = WriteReleases(w, history.Releases)
+		})
+		return
+	}
+	s.respond(w, r, history, nil, func(w io.Writer) {
 		// The JSON keeps these commits, because 'groups undo' reads it.
 		history.HideBackdated()
 		_ = WriteHistory(w, history)

@@ -40,7 +40,7 @@ func (s *Server) showLagHistory(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTimeout)
 	defer cancel()
 	history, err := s.probe.LagHistory(ctx, id, since, until, step)
-	s.respond(w, r, history, err, func(w io.Writer) { writeLagHistory(w, history) })
+	s.respond(w, r, quoteLagHistory(history), err, func(w io.Writer) { writeLagHistory(w, history) })
 }
 
 func parseTimeParam(text string, fallback time.Time) (time.Time, error) {

@@ -37,6 +37,7 @@ type Activity struct {
 	LagTrend []int64  `json:"lag_trend"` // total lag at regular intervals, ending with the current one
 	Rates    *Rates   `json:"rates,omitempty"`
 	Blocked  *Blocked `json:"blocked,omitempty"`
+	Paused   int      `json:"paused,omitempty"` // the number of paused partitions
 	// Losses are the times, in Unix milliseconds, of the last scans that found a member replaced at a stuck offset.
 	Losses []int64 `json:"losses_ms,omitempty"`
 

@@ -83,6 +83,7 @@ func (e *evaluator) summarize(a *activity, metrics *health.Group, tracked []part
 		Rates:       a.rates,
 		Losses:      a.losses,
 		Blocked:     findBlocked(tracked, e.timing.Now),
+		Paused:      countPaused(tracked),
 		Uncommitted: e.countUncommitted(metrics),
 		Backlog:     hasBacklog(tracked),
 	}
@@ -106,6 +107,15 @@ func (e *evaluator) countUncommitted(metrics *health.Group) (count health.Uncomm
 	for i := range e.samples {
 		if seen := &e.samples[i].seen; seen.Offset >= 0 {
 			count.Add(-1, Unread(-1, seen.Start, seen.End))
+		}
+	}
+	return count
+}
+
+func countPaused(partitions []partitionProgress) (count int) {
+	for i := range partitions {
+		if partitions[i].verdict.Rule == diagnosis.Paused {
+			count++
 		}
 	}
 	return count

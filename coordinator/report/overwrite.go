@@ -22,7 +22,7 @@ func (r *Report) checkOverwrite(p *problems) {
 		for _, m := range e.Moves {
 			moves = append(moves, fmt.Sprintf("%s from %d to %d", phrase.Partition(m.Topic, m.Partition), m.From, m.To))
 		}
-		undo := r.Address.Groups("undo").With("--to", phrase.TimeArg(lag.BeforeSeek(&e).UTC())).With(r.liveFlag()...)
+		undo := r.Address.Groups("undo").With("--to", phrase.TimeArg(lag.BeforeSeek(&e))).With(r.liveFlag()...)
 		add := p.add(fmt.Sprintf("The sidecars replaced upstream offsets that they have no record of writing, %s ago: %s.",
 			r.formatSince(e.At), phrase.ShortList(moves, ", ")))
 		add("to restore the upstream offsets, start with").with(undo.ForGroups(r.Group))

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -17,10 +18,11 @@ import (
 
 // Limits of a Record's strings, in characters before escaping, and of its headers.
 const (
-	keyWidth     = 40
-	valueWidth   = 100
-	headersWidth = 60 // in a table
-	maxHeaders   = 20
+	keyWidth       = 40
+	valueWidth     = 100
+	longValueWidth = 10_000
+	headersWidth   = 60 // in a table
+	maxHeaders     = 20
 )
 
 // Record describes a record in short strings that are safe to print.
@@ -32,6 +34,9 @@ type Record struct {
 	Headers     []Header  `json:"headers"`
 	Value       string    `json:"value"`
 	Transaction string    `json:"transaction,omitempty"` // Aborted, Open, or "" if every consumer receives it
+
+	Shortened bool   `json:"shortened,omitempty"`  // some of the key, headers or value is left out
+	LongValue string `json:"long_value,omitempty"` // more of a shortened value; requires Query.LongValues
 
 	Raw *kgo.Record `json:"-"`
 }
@@ -56,8 +61,15 @@ func summarize(raw *kgo.Record) Record {
 			r.Headers = append(r.Headers, Header{display([]byte(h.Key), keyWidth), display(h.Value, keyWidth)})
 		}
 	}
+
+	isHeaderCut := func(h Header) bool { return isCut(h.Key) || isCut(h.Value) }
+	r.Shortened = isCut(r.Key) || isCut(r.Value) || len(raw.Headers) > maxHeaders ||
+		slices.ContainsFunc(r.Headers, isHeaderCut)
 	return r
 }
+
+// isCut reports whether a result of display may leave something out.
+func isCut(shown string) bool { return strings.HasSuffix(shown, "…") }
 
 // display returns the start of data, as escaped text or as hex. It judges only the part that it shows.
 func display(data []byte, width int) string {

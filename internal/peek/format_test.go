@@ -1,6 +1,11 @@
 package peek
 
-import "testing"
+import (
+	"bytes"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
 
 func TestDisplayIsShortAndPrintable(t *testing.T) {
 	for data, want := range map[string]string{
@@ -20,5 +25,23 @@ func TestDisplayIsShortAndPrintable(t *testing.T) {
 		if got := display([]byte(data), 8); got != want {
 			t.Errorf("%q: got %s, want %s", data, got, want)
 		}
+	}
+}
+
+func TestRecordSaysWhetherItIsShortened(t *testing.T) {
+	long := bytes.Repeat([]byte("x"), valueWidth+1)
+	for name, raw := range map[string]kgo.Record{
+		"key":          {Key: long},
+		"value":        {Value: long},
+		"binary value": {Value: make([]byte, valueWidth)},
+		"header":       {Headers: []kgo.RecordHeader{{Key: "h", Value: long}}},
+		"many headers": {Headers: make([]kgo.RecordHeader, maxHeaders+1)},
+	} {
+		if !summarize(&raw).Shortened {
+			t.Errorf("%s: the record is not marked as shortened", name)
+		}
+	}
+	if summarize(&kgo.Record{Value: long[:valueWidth]}).Shortened {
+		t.Error("a value that fits is marked as shortened")
 	}
 }

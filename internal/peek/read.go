@@ -38,6 +38,7 @@ type Query struct {
 	Offset      int64 // raised to the log start offset
 	Count       int
 	KeepRaw     bool // set Record.Raw, which keeps the record's whole batch in memory
+	LongValues  bool // set Record.LongValue
 	SkipAborted bool
 	// Leaders, if set, is shared by the queries of one client. Without it, each query fetches its topic's metadata.
 	Leaders *Leaders
@@ -245,6 +246,9 @@ func (r *reader) add(raw *kgo.Record, transaction string) {
 	}
 	record := summarize(raw)
 	record.Transaction = transaction
+	if r.query.LongValues && isCut(record.Value) {
+		record.LongValue = display(raw.Value, longValueWidth)
+	}
 	if r.query.KeepRaw {
 		record.Raw = raw
 	}

@@ -40,7 +40,7 @@ func (s *Sidecar) peek(ctx context.Context, id, topic string, partition int32, o
 	}
 	defer client.Close()
 	offset = max(offset, r.Offsets[i].Offset)
-	query := peek.Query{Topic: topic, Partition: partition, Offset: offset, Count: peek.DefaultCount}
+	query := peek.Query{Topic: topic, Partition: partition, Offset: offset, Count: peek.DefaultCount, LongValues: true}
 	page, err := peek.Read(ctx, client, query)
 	if err != nil && len(page.Records) == 0 {
 		return nil, fmt.Errorf("%w; try 'offset-sidecar groups peek'", err)
