@@ -1,13 +1,12 @@
 // Draws lag over time as an SVG chart. Fetching the data is up to the caller.
-import { svgEl } from '/dashboard/dom.js'
-import { compact } from '/dashboard/format.js'
+import { setChildren, svgEl } from '/dashboard/dom.js'
+import { clock, compact, zone } from '/dashboard/format.js'
 
 const height = 190, top = 32, baseline = height - 24
 const minute = 60e3, hour = 60 * minute, day = 24 * hour
 const tickIntervals = [minute, 2 * minute, 5 * minute, 10 * minute, 15 * minute, 30 * minute,
   hour, 3 * hour, 6 * hour, 12 * hour, day, 2 * day, 5 * day, 10 * day]
-const timeFormat = new Intl.DateTimeFormat([], { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
-const dayFormat = new Intl.DateTimeFormat([], { day: 'numeric', month: 'short' })
+const dayFormat = new Intl.DateTimeFormat([], { day: 'numeric', month: 'short', timeZone: 'UTC' })
 
 // markerKinds has each kind's symbol in text, and its shape from the top left corner.
 export const markerKinds = {
@@ -20,6 +19,7 @@ export const markerKinds = {
   delete: { symbol: '▬', path: 'm0,3h10v4h-10z' },
   adopt: { symbol: '▲', path: 'm5,0l5,9h-10z' },
   handover: { symbol: '▲', path: 'm5,0l5,9h-10z' },
+  release: { symbol: '●', path: 'm0,5a5,5 0 1 1 0,.1z' },
 }
 
 // roundUp returns the top of the y axis for values up to n.
@@ -41,9 +41,8 @@ export function drawChart(svg, { from, to, width, points, markers, selected }) {
   }
   nodes.push(svgEl('line', { class: 'axis', x1: 0, x2: width, y1: baseline, y2: baseline }))
   const interval = tickIntervals.find(t => (to - from) / t * 64 <= width) ?? tickIntervals.at(-1)
-  const zone = new Date(to).getTimezoneOffset() * minute
-  for (let at = Math.ceil((from - zone) / interval) * interval + zone; at <= to; at += interval) {
-    const label = (at - zone) % day ? timeFormat.format(at) : dayFormat.format(at)
+  for (let at = Math.ceil((from + zone) / interval) * interval - zone; at <= to; at += interval) {
+    const label = (at + zone) % day ? clock(at + zone) : dayFormat.format(at + zone)
     nodes.push(svgEl('line', { class: 'axis', x1: x(at), x2: x(at), y1: baseline, y2: baseline + 4 }))
     if (x(at) > 16 && x(at) < width - 16) nodes.push(svgEl('text', { class: 'tick', x: x(at), y: height - 6 }, label))
   }
@@ -72,5 +71,5 @@ export function drawChart(svg, { from, to, width, points, markers, selected }) {
   svg.setAttribute('viewBox', `0 0 ${width} ${height}`)
   svg.setAttribute('width', width)
   svg.setAttribute('height', height)
-  svg.replaceChildren(...nodes)
+  setChildren(svg, nodes)
 }

@@ -2,7 +2,9 @@
 import { el } from '/dashboard/dom.js'
 import { capitalize } from '/dashboard/format.js'
 
-export const shellQuote = word => /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+// topicFlag selects a topic, or one of its partitions. Only the sidecar quotes names: quoted is from its response.
+export const topicFlag = (quoted, topic, partition) =>
+  `--topic ${quoted.topics[topic]}${partition == null ? '' : ':' + partition}`
 
 const spaced = nodes => nodes.flatMap((node, i) => i ? [' ', node] : [node])
 const words = text => el('span', {}, ...spaced(text.split(' ').map(word => el('span', {}, word))))

@@ -2,7 +2,8 @@
 import { $, setChildren, setText } from '/dashboard/dom.js'
 import { rowOf, showGroups } from '/dashboard/groups.js'
 import { rebalanceItems, rejectionItems } from '/dashboard/events.js'
-import { showSidecars } from '/dashboard/sidecars.js'
+import { exactTime, setZone } from '/dashboard/format.js'
+import { showDisconnected, showSidecars } from '/dashboard/sidecars.js'
 
 const silenceTimeout = 20000 // ms without an event before the stream counts as lost
 
@@ -36,7 +37,9 @@ function updateTitle() {
   document.title = (openId || $('headline').textContent) + ' – offset-sidecar'
 }
 
+// showError says why the page is stale, or with '' that it is current.
 function showError(text) {
+  document.body.classList.toggle('stale', !!text)
   $('error').hidden = !text
   setText($('error'), text)
 }
@@ -52,8 +55,8 @@ function onDisconnect(message, retryDelay = 2000) {
   stream?.close()
   clearTimeout(silenceTimer)
   clearTimeout(reconnectTimer)
-  disconnectedSince ??= lastEventAt.toLocaleTimeString([], { timeStyle: 'long' })
-  document.body.classList.add('stale')
+  disconnectedSince ??= exactTime(lastEventAt)
+  showDisconnected()
   showError(message ?? `No response from this sidecar since ${disconnectedSince}. Reconnecting…`)
   reconnectTimer = setTimeout(connect, retryDelay)
 }
@@ -63,7 +66,7 @@ function onSidecars(data) {
   if (disconnectedSince) refreshDetail()
   disconnectedSince = null
   overview = data
-  document.body.classList.remove('stale')
+  setZone(data.utc_offset_seconds ?? 0)
   showError(groupsError)
   showSidecars(overview, groupsError ? null : groups)
   if (groups) render()
@@ -108,6 +111,12 @@ function connect() {
   on('groups', onGroups)
 }
 
+// Esc closes the sidecars' panel, or else unpins the chart, wherever the focus is.
+onkeydown = ({ key }) => {
+  if (key !== 'Escape') return
+  if ($('panel').open) $('panel').open = false
+  else loadDetail().then(detail => detail.unpin())
+}
 onhashchange = route
 document.onvisibilitychange = () => { connect(); refreshDetail() }
 route()

@@ -1,5 +1,15 @@
-// DOM helpers. Data from the sidecar is inserted as text, never as HTML. The Content-Security-Policy enforces this too.
+// Fetches data and builds the DOM. Data is inserted as text, never as HTML, which the Content-Security-Policy enforces.
 export const $ = id => document.getElementById(id)
+
+// get fetches a route of the admin API. It returns {status, data}, or {status, error} with the sidecar's message.
+export async function get(path, params) {
+  try {
+    const response = await fetch(`/${path}/?format=json&` + new URLSearchParams(params)), { status } = response
+    return response.ok ? { status, data: await response.json() } : { status, error: await response.text() }
+  } catch {
+    return { status: 0, error: 'No response from this sidecar.' }
+  }
+}
 
 // el creates an HTML element. Null and empty children are skipped.
 export function el(tag, props, ...children) {

@@ -14,13 +14,17 @@ const outcomes = {
 // isCrash reports whether a rebalance was caused by a member that disappeared without leaving.
 export const isCrash = r => r.causes?.some(c => c.why === 'came_back' || c.why === 'session_expired')
 
-// collapse renders one item for all events with the same key. Both the items and their events are newest first.
-function collapse(events, keyOf, render) {
-  const items = [...Map.groupBy(events.toReversed(), keyOf).values()].map(render), older = items.splice(maxItems)
+// foldOlder folds away all but the first items of a list.
+export function foldOlder(items) {
+  const older = items.splice(maxItems)
   if (!older.length) return items
   const fold = el('details', {}, el('summary', {}, `${older.length} more`), el('ol', {}, ...older))
   return [...items, el('li', { className: 'older' }, fold)]
 }
+
+// collapse renders one item for all events with the same key. Both the items and their events are newest first.
+const collapse = (events, keyOf, render) =>
+  foldOlder([...Map.groupBy(events.toReversed(), keyOf).values()].map(render))
 
 const heading = (event, withGroup, times, noun, last) => el('div', {},
   withGroup ? el('b', {}, groupLink(event.group), ' ') : '',

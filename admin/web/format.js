@@ -1,19 +1,22 @@
 // Formats numbers and times for display.
 import { el, setText } from '/dashboard/dom.js'
 
-// The first use of Intl takes longer than rendering the whole first view, so these formatters are created lazily.
-let dateFormat, compactFormat
-export const date = at =>
-  (dateFormat ??= new Intl.DateTimeFormat([], { dateStyle: 'medium', timeStyle: 'long' })).format(at) // with the zone
+// The first use of Intl takes longer than rendering the whole first view, so this formatter is created lazily.
+let compactFormat
 export const compact = n =>
   (compactFormat ??= new Intl.NumberFormat('en', { notation: 'compact', maximumFractionDigits: 1 })).format(n)
 
-// exactTime formats a time as the commands accept it: in local time, with milliseconds and the zone offset.
-export function exactTime(at, separator = 'T') {
-  const zone = -new Date(at).getTimezoneOffset(), pad = n => String(Math.trunc(Math.abs(n))).padStart(2, '0')
-  const local = new Date(at + zone * 60e3).toISOString().slice(0, -1).replace('T', separator)
-  return `${local}${zone < 0 ? '-' : '+'}${pad(zone / 60)}:${pad(zone % 60)}`
-}
+// All times are in the sidecar's zone, like those in its explanations and commands. zone is its offset in ms.
+export let zone = 0
+export const setZone = seconds => { zone = seconds * 1000 }
+
+// clock formats the hours and minutes of a time in UTC.
+export const clock = at => new Date(at).toISOString().slice(11, 16)
+export const zoneOffset = () => zone ? (zone < 0 ? '-' : '+') + clock(Math.abs(zone)) : ''
+
+// exactTime formats a time as the commands accept it, with milliseconds and the zone offset.
+export const exactTime = (at, separator = ' ') =>
+  new Date(+new Date(at) + zone).toISOString().slice(0, -1).replace('T', separator) + (zoneOffset() || 'Z')
 
 export const number = n => n == null || n < 0 ? '–' : String(n).replace(/\B(?=(\d{3})+$)/g, ',')
 export const count = (n, noun) => number(n) + ' ' + noun + (n === 1 ? '' : 's')
@@ -42,7 +45,7 @@ const elapsed = (at, ongoing) => ongoing ? 'for ' + duration(secondsSince(at)) :
 export const time = (at, ongoing) =>
   at ? el('time', { dateTime: at, className: ongoing ? 'ongoing' : '' }, elapsed(new Date(at), ongoing)) : '–'
 document.addEventListener('pointerover', ({ target }) => {
-  if (target.dateTime) target.title = exactTime(Date.parse(target.dateTime), ' ')
+  if (target.dateTime) target.title = exactTime(target.dateTime)
 })
 setInterval(() => {
   for (const t of document.querySelectorAll('time')) {

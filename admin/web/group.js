@@ -75,7 +75,7 @@ function topicSection(g, name, offsets, owners, maxLag, render) {
     const cells = columns.map(([, className, content]) => el('td', { className, role: 'cell' }, content(o)))
     const tr = el('tr', { role: 'row' }, ...cells)
     tr.querySelector('.lag').style.setProperty('--bar-width', barWidth(o.lag, maxLag))
-    const panel = expandable.has(o) && recordsPanel(g.group, o)
+    const panel = expandable.has(o) && recordsPanel(g, o)
     if (!panel) return [tr]
     return [tr, el('tr', { className: 'records', role: 'row' }, el('td', { colSpan: columns.length }, panel))]
   }

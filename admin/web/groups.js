@@ -2,7 +2,7 @@
 import { $, el, setChildren, setText } from '/dashboard/dom.js'
 import { command } from '/dashboard/command.js'
 import { duration, number, rate, sum, time } from '/dashboard/format.js'
-import { badge, causeOf, hasBacklog, label, meaningOf, rank, statuses, totalLag } from '/dashboard/status.js'
+import { badge, causeOf, hasBacklog, label, meaningOf, pauseOf, rank, statuses, totalLag } from '/dashboard/status.js'
 import { sparkline } from '/dashboard/trend.js'
 
 const pageSize = 25
@@ -41,36 +41,54 @@ function headline(counts, total, backlogs) {
   return total === 1 ? 'The only group is healthy' : `All ${number(total)} groups are healthy`
 }
 
-const ownerOf = g => ({ here: 'sidecars', upstream: 'upstream', '': '' })[g.home] ?? 'migrating'
+const ownerOf = g => ({ upstream: 'upstream', '': '' })[g.home] ?? 'migrating'
 
 // ownerText returns a group's owner and the reason for it, unless the sidecars own it.
 const ownerText = g => g.home === 'here' ? '' : ownerOf(g) + (g.home_reason ? ` (${g.home_reason})` : '')
 
+function causeCell(g) {
+  const cause = causeOf(g), since = g.status_since ? time(g.status_since, true) : ''
+  return [cause && el('div', { title: cause }, cause, ' ', el('small', {}, since)),
+    pauseOf(g) && el('p', { className: 'muted' }, pauseOf(g))]
+}
+
+// Each column has a heading, a class, the key to sort by, and its content. A phone omits those with the class "wide".
+const columns = [
+  ['Group', '', 'group', g => [groupLink(g.group), el('small', {}, ownerText(g))]],
+  ['Status', 'health', 'status', g => badge(g.status)],
+  ['Cause', 'cause', null, causeCell],
+  ['Lag trend', 'trend', null, g => sparkline(g.activity)],
+  ['Lag', 'num', 'lag', g => totalLag(g.lag, g.activity?.uncommitted?.partitions)],
+  ['Behind', 'num wide', 'behind_seconds', g => duration(g.behind_seconds && Math.round(g.behind_seconds))],
+  ['Consumed', 'num', 'consumed', g => rate(g.activity?.rates?.consumed)],
+  ['Produced', 'num', 'produced', g => rate(g.activity?.rates?.produced)],
+  ['Members', 'num wide', 'members', g => number(g.members)],
+]
+
+function headerCell([heading, className, key]) {
+  const button = key && el('button', {}, heading)
+  if (key) button.dataset.sort = key
+  const ariaSort = key !== sortKey ? null : descending ? 'descending' : 'ascending'
+  return el('th', { className, role: 'columnheader', ariaSort }, button ?? heading)
+}
+
 // updateRow returns the up-to-date row of a group, creating it if needed.
 function updateRow(g) {
   if (!rows.has(g.group)) rows.set(g.group, el('tr', { role: 'row' }))
-  const row = rows.get(g.group), cause = causeOf(g)
-  const cell = (className, ...children) => el('td', { className, role: 'cell' }, ...children)
-  const since = g.status_since ? time(g.status_since, true) : ''
+  const row = rows.get(g.group)
   row.className = g.status ?? ''
-  setChildren(row, [
-    el('th', { scope: 'row', role: 'rowheader' }, groupLink(g.group), el('small', {}, ownerText(g))),
-    cell('health', badge(g.status)),
-    cell('cause', cause && el('div', { title: cause }, cause, ' ', el('small', {}, since))),
-    cell('trend', sparkline(g.activity)),
-    cell('num total', totalLag(g.lag, g.activity?.uncommitted?.partitions)),
-    cell('num wide', duration(g.behind_seconds && Math.round(g.behind_seconds))),
-    cell('num consumed', rate(g.activity?.rates?.consumed)),
-    cell('num produced', rate(g.activity?.rates?.produced)),
-    cell('num wide', number(g.members)),
-  ])
+  setChildren(row, columns.map(([, className, , content], i) =>
+    el(i ? 'td' : 'th', { className, role: i ? 'cell' : 'rowheader' }, ...[content(g)].flat())))
   return row
 }
+
+// textsOf returns the texts that a group's row shows, which a search matches.
+const textsOf = g => [g.group, ownerText(g), label(g.status), causeOf(g), pauseOf(g)]
 
 // filterAndSort returns the groups to list. Ties stay in name order, so rows do not move needlessly.
 function filterAndSort(all, query) {
   const matches = all.filter(g => (statusFilter == null || rank(g.status) === statusFilter) &&
-    (!query || [g.group, g.state, ownerOf(g)].some(text => text.toLowerCase().includes(query))))
+    (!query || textsOf(g).some(text => text.toLowerCase().includes(query))))
   if (sortKey === 'group') return descending ? matches.reverse() : matches
   if (sortKey === 'status') {
     const buckets = statuses.map(() => [])
@@ -124,6 +142,7 @@ function render() {
   setChildren($('counts'), anyKnown ? counts.flatMap((n, i) => n ? [filterButton(i, n)] : []) : [])
 
   const matches = filterAndSort(all, query)
+  setChildren($('groups').tHead.rows[0], columns.map(headerCell))
   renderRows(all, matches)
   $('filter').hidden = all.length < 10 && !query
   $('groups').hidden = !matches.length
@@ -148,8 +167,5 @@ $('groups').onclick = ({ target }) => {
   if (!key) return
   descending = key === sortKey ? !descending : !['group', 'status'].includes(key) // numbers start descending
   sortKey = key
-  for (const th of $('groups').tHead.rows[0].cells) {
-    th.ariaSort = th.firstChild.dataset.sort !== sortKey ? null : descending ? 'descending' : 'ascending'
-  }
   render()
 }

@@ -1,9 +1,10 @@
 // A group's lag history, scrollable over thirty days. Only the visible range is fetched, in chunks of one zoom span.
-import { $, el, setChildren, setText } from '/dashboard/dom.js'
+import { $, el, get, setChildren, setText } from '/dashboard/dom.js'
 import { drawChart } from '/dashboard/chart.js'
+import { topicFlag } from '/dashboard/command.js'
 import { legend, markersOf } from '/dashboard/markers.js'
 import { showPoint } from '/dashboard/point.js'
-import { ago, count, date, number, sum } from '/dashboard/format.js'
+import { ago, count, duration, exactTime, number, sum, zoneOffset } from '/dashboard/format.js'
 
 const minute = 60e3, hour = 60 * minute, day = 24 * hour, maxAge = 30 * day
 const zooms = {
@@ -13,10 +14,11 @@ const zooms = {
   month: { span: maxAge, step: 6 * hour },
 }
 const minRefresh = 30e3, maxRefresh = 10 * minute // the newest chunk is refetched once per step, within these bounds
-const scrollDebounce = 150 // ms
+const retryDelay = 10e3, scrollDebounce = 150 // ms
 
 // State of the open group. Times are in ms since the epoch.
 let groupId = null, report, fetchTimer
+let peakReport // the report with the highest lag so far, which may fall between the history's samples
 let chunks // fetched history, by zoom span and index
 let oldest // start of the group's history
 let zoom, zoomChosen
@@ -30,7 +32,7 @@ const scroller = $('scroller'), chart = $('chart'), selector = $('partition-sele
 export function openHistory(id) {
   clearTimeout(fetchTimer)
   groupId = id
-  report = oldest = hoveredAt = pinnedAt = pinnedPoint = null
+  report = peakReport = oldest = hoveredAt = pinnedAt = pinnedPoint = null
   chunks = new Map()
   live = true
   selection = ''
@@ -40,9 +42,12 @@ export function openHistory(id) {
   setZoom('hour')
 }
 
-// updateHistory updates the view with the group's current report.
+const lagOf = r => sum(r?.offsets?.map(o => o.lag) ?? [])
+
+// updateHistory updates the view with the group's current report, which includes its changes.
 export function updateHistory(newReport) {
   report = newReport
+  if (lagOf(report) > lagOf(peakReport)) peakReport = report
   reveal()
   if (live) syncScroll()
   fetchVisible()
@@ -61,7 +66,10 @@ function setZoom(name) {
   const middle = pinnedAt ?? viewEnd - zoom?.span / 2
   zoom = zooms[name]
   for (const button of $('zooms').children) button.ariaPressed = button.dataset.zoom === name
-  if (!live || pinnedAt) viewEnd = Math.min(Date.now(), middle + zoom.span / 2)
+  if (!live || pinnedAt) {
+    viewEnd = middle + zoom.span / 2
+    live = viewEnd >= Date.now()
+  }
   syncScroll()
 }
 
@@ -71,7 +79,7 @@ const scrollStart = () => Math.min(Date.now() - zoom.span, Math.max(Date.now() -
 // syncScroll moves the scrollbar to the visible range.
 function syncScroll() {
   const now = Date.now(), total = now - scrollStart()
-  if (live && !pinnedAt) viewEnd = now
+  if (live) viewEnd = now
   // In pixels: with %, resizing the window would scroll.
   $('scroll-area').style.width = Math.round(total / zoom.span * scroller.clientWidth) + 'px'
   scroller.scrollLeft = (viewEnd - zoom.span - scrollStart()) / total * scroller.scrollWidth
@@ -93,23 +101,19 @@ async function fetchVisible() {
   const { span, step } = zoom, id = groupId, refresh = Math.min(Math.max(step, minRefresh), maxRefresh)
   for (let n = Math.floor((viewEnd - 1) / span); n >= Math.floor((viewEnd - span) / span); n--) {
     const key = `${span} ${n}`, cached = chunks.get(key), until = Math.min((n + 1) * span, Date.now())
-    if (cached?.loading || cached?.until >= until - refresh || (n + 1) * span <= oldest) continue
-    const chunk = { ...cached, loading: true, until }
+    if (cached?.loading || cached?.expires > Date.now() || (n + 1) * span <= oldest) continue
+    const chunk = { ...cached, loading: true, span }
     chunks.set(key, chunk)
-    try {
-      const [from, to] = [n * span, until].map(at => new Date(at).toISOString())
-      const range = `since=${from}&until=${to}&step=${step / 1000}s`
-      const response = await fetch(`/lag/?format=json&group=${encodeURIComponent(id)}&${range}`)
-      if (groupId !== id) return
-      if (response.ok) {
-        chunk.data = await response.json()
-        chunk.times = chunk.data.moments.map(t => Date.parse(t))
-        oldest = Date.parse(chunk.data.oldest) || null
-        chunk.error = ''
-      } else chunk.error = await response.text()
-    } catch { chunk.until = 0 } // retry later; the event stream reports the error
-    chunk.loading = false
+    const [since, to] = [n * span, until].map(at => new Date(at).toISOString())
+    const { data, error } = await get('lag', { group: id, since, until: to, step: step / 1000 + 's' })
     if (groupId !== id) return
+    Object.assign(chunk, { error, loading: false })
+    if (data) {
+      Object.assign(chunk, { data, times: data.moments.map(t => Date.parse(t)) })
+      oldest = Date.parse(data.oldest) || null
+    }
+    const isFinal = until === (n + 1) * span
+    chunk.expires = Date.now() + (error || data.trouble ? retryDelay : isFinal ? Infinity : refresh)
     reveal()
     if (!zoomChosen && oldest) {
       zoomChosen = true
@@ -137,40 +141,49 @@ function updateSelector() {
 
 const isSelected = p => !selection || p.topic === selection || p.topic + ':' + p.partition === selection
 
-// visiblePoints returns the loaded points in the visible range, oldest first. The last may come from the report.
+// visiblePoints returns the points in the visible range, oldest first. It includes those from finer zoom levels and
+// from reports, so that a peak stays in the chart once it was shown.
 function visiblePoints() {
-  const from = viewEnd - zoom.span, points = []
-  for (let n = Math.floor(from / zoom.span); n <= Math.floor(viewEnd / zoom.span); n++) {
-    const { times, data } = chunks.get(`${zoom.span} ${n}`) ?? {}
+  const points = new Map(), isVisible = at => at >= viewEnd - zoom.span - zoom.step && at <= viewEnd + zoom.step
+  for (const { span, times, data } of chunks.values()) {
     times?.forEach((at, index) => {
-      if (at < from - zoom.step || at > viewEnd + zoom.step) return
+      if (span > zoom.span || !isVisible(at)) return
       const lag = selection ? sum(data.partitions.filter(isSelected).map(p => p.lag[index])) : data.lag[index]
-      points.push({ at, lag, data, index })
+      if (lag != null || !points.has(at)) points.set(at, { at, lag, data, index })
     })
   }
-  const now = report && Date.parse(report.now)
-  if (now > (points.at(-1)?.at ?? 0) && now <= viewEnd + zoom.step && report.offsets?.length) {
-    points.push({ at: now, lag: sum(report.offsets.filter(isSelected).map(o => o.lag)) })
+  for (const r of [peakReport, report]) {
+    const at = Date.parse(r?.now), offsets = r?.offsets?.filter(isSelected)
+    if (offsets?.length && isVisible(at)) points.set(at, { at, lag: lagOf({ offsets }), offsets })
   }
-  return points
+  return [...points.values()].sort((a, b) => a.at - b.at)
 }
 
 // offsetsAt returns the offsets of the selected partitions at a point. An unknown offset is null.
-const offsetsAt = ({ data, index }) => data
+const offsetsAt = ({ data, index, offsets }) => data
   ? data.partitions.filter(isSelected).map(p => ({ topic: p.topic, partition: p.partition, offset: p.offsets[index] }))
-  : report.offsets.filter(isSelected)
-    .map(o => ({ topic: o.topic, partition: o.partition, offset: o.offset < 0 ? null : o.offset }))
+  : offsets.map(o => ({ topic: o.topic, partition: o.partition, offset: o.offset < 0 ? null : o.offset }))
 
 function statusText(points, markers, loading) {
   const error = [...chunks.values()].find(c => c.error)?.error
   if (points.length < 2 && (error || loading)) return error || 'Loading…'
   const peak = points.reduce((n, p) => Math.max(n, p.lag ?? 0), 0)
-  const upstreamError = [...chunks.values()].find(c => c.data?.trouble)?.data.trouble
+  const gap = points.slice(1).reduce((n, p, i) => Math.max(n, p.at - points[i].at), 0)
+  const spacing = ` · samples are up to ${duration(Math.ceil(gap / 1000))} apart, and miss peaks in between`
+  const upstreamError = points.find(p => p.data?.trouble)?.data.trouble
   const truncated = points.findLast(p => p.data?.more)?.data, covered = truncated?.partitions.length
-  return (points.some(p => p.lag != null) ? 'Peak lag ' + number(peak) : 'No data') +
+  return (points.some(p => p.lag != null) ? `Highest sample: ${number(peak)}${gap ? spacing : ''}` : 'No data') +
+    ` · times in UTC${zoneOffset()}` +
     (truncated ? ` · covers only the first ${number(covered)} of ${number(covered + truncated.more)} partitions` : '') +
     legend(markers.filter(m => m.at > viewEnd - zoom.span && m.at <= viewEnd)) +
     (upstreamError ? ` · some past end offsets are unavailable from the upstream cluster (${upstreamError})` : '')
+}
+
+// undoCommand returns the command that rewinds the selected partitions, as the parts before and after its time.
+function undoCommand() {
+  const [topic, partition] = selection.split(/:(?=\d+$)/)
+  const data = [...chunks.values()].findLast(c => c.data && (!topic || c.data.quoted.topics[topic]))?.data
+  return data?.undo && [data.undo[0], (topic ? topicFlag(data.quoted, topic, partition) + ' ' : '') + data.undo[1]]
 }
 
 function render() {
@@ -191,7 +204,8 @@ function render() {
   chart.ariaValueMin = 0
   chart.ariaValueMax = Math.max(0, points.length - 1)
   chart.ariaValueNow = Math.max(0, points.findIndex(p => p.at === current?.at))
-  showPoint(selected && { ...selected, undo: selected.data?.undo, partitions: offsetsAt(selected) }, {
+  showPoint(selected && { ...selected, partitions: offsetsAt(selected) }, {
+    undo: undoCommand(),
     members: report.members?.length ?? 0,
     followsLive: report.home === 'here' && report.home_reason !== 'transactions' && report.protocol_type === 'consumer',
     unpin: pinnedAt != null && unpin,
@@ -200,7 +214,7 @@ function render() {
 }
 
 const describe = p =>
-  `${date(p.at)}, ${ago(p.at)}: ${p.lag == null ? 'lag unknown' : count(p.lag, 'record') + ' behind'}`
+  `${exactTime(p.at)}, ${ago(p.at)}: ${p.lag == null ? 'lag unknown' : count(p.lag, 'record') + ' behind'}`
 
 // nearest returns the point closest to a time, preferring one with a known lag. While data is still loading, the point
 // must be very close.
@@ -214,9 +228,11 @@ const timeAtPointer = e =>
   viewEnd - zoom.span + (e.clientX - chart.getBoundingClientRect().left) / chart.clientWidth * zoom.span
 const scrollScreens = n => scroller.scrollBy({ left: n * scroller.clientWidth })
 
-function unpin() {
+// unpin deselects the pinned point, if there is one.
+export function unpin() {
+  if (!pinnedAt) return
   pinnedAt = hoveredAt = null
-  chart.focus()
+  chart.focus({ preventScroll: true })
   render()
 }
 
@@ -230,19 +246,16 @@ chart.onclick = e => {
   render()
 }
 chart.onkeydown = e => {
-  if (e.key === 'Escape') pinnedAt = hoveredAt = null
-  else {
-    const points = visiblePoints(), found = points.indexOf(nearest(points, pinnedPoint?.at ?? pinnedAt ?? hoveredAt))
-    const i = found < 0 ? points.length : found
-    const next = {
-      ArrowLeft: i - 1, ArrowDown: i - 1, ArrowRight: i + 1, ArrowUp: i + 1,
-      PageUp: i - 10, PageDown: i + 10, Home: 0, End: points.length - 1,
-    }[e.key]
-    if (next == null || !points.length) return
-    pinnedAt = points[Math.min(Math.max(next, 0), points.length - 1)].at
-    if (next < 0 || pinnedAt <= viewEnd - zoom.span) scrollScreens(-.5)
-    else if (next >= points.length && !live) scrollScreens(.5)
-  }
+  const points = visiblePoints(), found = points.indexOf(nearest(points, pinnedPoint?.at ?? pinnedAt ?? hoveredAt))
+  const i = found < 0 ? points.length : found
+  const next = {
+    ArrowLeft: i - 1, ArrowDown: i - 1, ArrowRight: i + 1, ArrowUp: i + 1,
+    PageUp: i - 10, PageDown: i + 10, Home: 0, End: points.length - 1,
+  }[e.key]
+  if (next == null || !points.length) return
+  pinnedAt = points[Math.min(Math.max(next, 0), points.length - 1)].at
+  if (next < 0 || pinnedAt <= viewEnd - zoom.span) scrollScreens(-.5)
+  else if (next >= points.length && !live) scrollScreens(.5)
   e.preventDefault()
   render()
 }

@@ -7,30 +7,32 @@ const maxPartitions = 200
 
 const note = text => el('p', { className: 'muted' }, text)
 
-// showPoint renders a point of the lag history: its time, lag and offsets, and the reset command. members is the
-// current member count, followsLive is true if they can follow a live seek, markers are those near that time, and
-// unpin is set if the point is pinned.
-export function showPoint(point, { members, followsLive, markers, unpin }) {
+// showPoint renders a point of the lag history: its time, lag and offsets, and the reset command, whose time goes
+// between the two parts of undo. members is the current member count, followsLive is true if they can follow a live
+// seek, markers are those near that time, and unpin is set if the point is pinned.
+export function showPoint(point, { undo, members, followsLive, markers, unpin }) {
   if (!point) {
     return setChildren($('point'),
       [note('Select a point to see its offsets and the command that restores them.')])
   }
   const known = point.partitions.filter(p => p.offset != null)
   const out = [
-    el('p', {}, el('b', {}, exactTime(point.at, ' ')), `, ${ago(point.at)}: `,
+    el('p', {}, el('b', {}, exactTime(point.at)), `, ${ago(point.at)}: `,
       el('b', {}, point.lag == null ? 'lag unknown' : `lag ${number(point.lag)}`), ' · ',
       unpin ? el('button', { type: 'button', className: 'muted', onclick: unpin }, 'unpin (Esc)')
         : el('span', { className: 'muted' }, 'click to pin')),
   ]
   if (!unpin) return setChildren($('point'), out) // more would move the page under the pointer
   out.push(...markers.map(m => el('p', { className: { rebalance: 'warn', crash: 'bad' }[m.kind] ?? '' }, m.text)))
-  if (point.undo && known.length) {
-    const [prefix, group] = point.undo, live = members > 0 && followsLive
-    const start = `${prefix} ${exactTime(point.at)}${live ? ' --live' : ''}`
+  if (undo && known.length) {
+    const [prefix, rest] = undo, live = members > 0 && followsLive
+    const start = `${prefix} ${exactTime(point.at, 'T')}${live ? ' --live' : ''}`
     const condition = live ? ' while the consumers keep running'
       : members > 0 ? ` (stop the group's ${count(members, 'member')} first)` : ''
-    out.push(note('Preview a reset to this point:'), command(`${start} ${group}`),
-      note(`Reset the offsets${condition}:`), command(`${start} --execute ${group}`))
+    out.push(note('Preview a reset to this point:'), command(`${start} ${rest}`),
+      note(`Reset the offsets${condition}:`), command(`${start} --execute ${rest}`))
+  } else if (known.length) {
+    out.push(note('There is no command for this point, because the sidecars have no history of these offsets.'))
   }
   const offsetItem = p => el('li', {}, el('span', { className: 'muted' }, p.partition + ': '), number(p.offset))
   const topics = [...Map.groupBy(known, p => p.topic)].map(([topic, partitions]) =>

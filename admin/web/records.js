@@ -1,6 +1,6 @@
 // The next records of a partition, which are fetched only on request. Their contents only ever become text nodes.
-import { el } from '/dashboard/dom.js'
-import { command, shellQuote } from '/dashboard/command.js'
+import { el, get } from '/dashboard/dom.js'
+import { command, topicFlag } from '/dashboard/command.js'
 import { count, exactTime } from '/dashboard/format.js'
 
 const expanded = new Map() // by keyOf: {records, next, end, message}, where next is the offset of the next page
@@ -18,24 +18,13 @@ export function configureRecords(newOverview) {
 
 export const collapseRecords = () => expanded.clear()
 
-// fetchPage returns the records from an offset on, or a message.
-async function fetchPage(group, { topic, partition }, offset) {
-  try {
-    const response = await fetch('/peek/?' + new URLSearchParams({ group, topic, partition, offset }))
-    if (!response.ok) return { message: await response.text() }
-    const { records, next, end } = await response.json()
-    return { records, next, end, message: records?.length ? '' : 'There are no records to read.' }
-  } catch {
-    return { message: 'No response from this sidecar.' }
-  }
-}
-
 // loadPage adds the next page to a partition's records. After a failure, the same page can be requested again.
-async function loadPage(group, o, state) {
+async function loadPage(group, { topic, partition }, state) {
   Object.assign(state, { message: 'Loading…', loading: true })
   state.render()
-  const page = await fetchPage(group, o, state.next)
-  Object.assign(state, page, { records: [...state.records, ...page.records ?? []], loading: false })
+  const { data, error } = await get('peek', { group, topic, partition, offset: state.next })
+  const added = data?.records ?? [], message = error ?? (added.length ? '' : 'There are no records to read.')
+  Object.assign(state, data, { records: [...state.records, ...added], message, loading: false })
   state.render()
 }
 
@@ -53,23 +42,27 @@ export function recordsButton(group, o, render) {
 }
 
 const field = (name, value) => el('span', {}, name, ' ', el('code', {}, value))
-const recordItem = r => el('li', {},
+const recordItem = (r, peek) => el('li', {},
   el('b', {}, field('Offset', r.offset)),
   el('pre', {}, r.value),
   el('small', {}, r.key && field('key', r.key), ...(r.headers ?? []).map(h => field('header', `${h.key}=${h.value}`)),
-    el('span', {}, count(r.size, 'byte')),
-    Date.parse(r.time) > 0 ? el('span', {}, exactTime(Date.parse(r.time), ' ')) : ''))
+    el('span', {}, count(r.size, 'byte')), r.transaction && field('transaction', r.transaction),
+    Date.parse(r.time) > 0 ? el('span', {}, exactTime(r.time)) : ''),
+  r.shortened && el('details', {}, el('summary', {}, 'Shortened: show all'),
+    r.long_value && el('pre', {}, r.long_value),
+    el('p', { className: 'muted' }, 'To print the whole record, with its key and headers:'),
+    command(peek(`--offset ${r.offset} --count 1 -o json `))))
 
 // recordsPanel renders a partition's records and the command that prints them. It returns null while collapsed.
-export function recordsPanel(group, o) {
+export function recordsPanel({ group, quoted }, o) {
   if (!overview) return null
   const state = overview.peek_allowed ? expanded.get(keyOf(o)) : { message: 'Read the next records with your login:' }
   if (!state) return null
-  const topic = '--topic ' + shellQuote(`${o.topic}:${o.partition}`), name = shellQuote(group)
+  const peek = flags => `${overview.peek_command} ${topicFlag(quoted, o.topic, o.partition)} ${flags}${quoted.group}`
   const more = { type: 'button', disabled: state.loading, onclick: () => loadPage(group, o, state) }
   return el('div', {},
-    state.records?.length ? el('ol', {}, ...state.records.map(recordItem)) : '',
+    state.records?.length ? el('ol', {}, ...state.records.map(r => recordItem(r, peek))) : '',
     state.message ? el('p', { className: 'muted' }, state.message) : '',
     state.next < state.end ? el('p', {}, el('button', more, 'More records')) : '',
-    command(overview.peek_command + ' ' + (group.startsWith('-') ? `${topic} -- ${name}` : `${name} ${topic}`)))
+    command(peek('')))
 }

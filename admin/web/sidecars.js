@@ -52,6 +52,14 @@ function checkMirroring(upstream, summary, list) {
   return summary.startsWith('up to date') ? ['good', 'Offsets mirrored'] : ['muted', 'Mirroring unknown']
 }
 
+// showDisconnected replaces the header's checks, which are no longer current.
+export function showDisconnected() {
+  $('state').className = 'muted'
+  setChildren($('summary'), [el('span', {}, 'State of the sidecars and Kafka unknown')])
+  setChildren($('cluster-details'), [el('li', {}, 'This sidecar is not responding.')])
+  for (const id of ['sidecars', 'upstream']) setChildren($(id), [])
+}
+
 // showSidecars renders the header. list is the active sidecar's current list of groups, if there is one.
 export function showSidecars(overview, list) {
   const { upstream } = overview, members = overview.members.filter(m => m.state !== 'left' || m.role === 'voter')

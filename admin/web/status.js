@@ -28,6 +28,10 @@ export const totalLag = (lag, omitted) => lag == null || !omitted ? number(lag)
 
 const where = b => b.partitions > 1 ? count(b.partitions, 'partition') : `${b.topic}-${b.partition}`
 
+// pauseOf names a pause that a worse status hides.
+export const pauseOf = ({ status, activity }) =>
+  status !== 'paused' && activity?.paused ? `${count(activity.paused, 'partition')} paused` : ''
+
 // causeOf explains the status of a listed group in a few words.
 export function causeOf(g) {
   const blocked = g.activity?.blocked

@@ -1,7 +1,7 @@
 // The top of a group's page: the verdict, the next steps and the key numbers.
 import { el } from '/dashboard/dom.js'
 import { step } from '/dashboard/command.js'
-import { duration, number, rate, sum, time } from '/dashboard/format.js'
+import { capitalize, duration, number, rate, sum, time } from '/dashboard/format.js'
 import { pauseNotes } from '/dashboard/markers.js'
 import { badge, totalLag } from '/dashboard/status.js'
 
@@ -12,6 +12,14 @@ export function groupStatus(g) {
 
 export const verdict = g => [el('p', { className: 'verdict' }, g.verdict), el('p', {}, g.evidence),
   ...pauseNotes(g).map(note => el('p', { className: 'pause-note' }, note))]
+
+// noReport says why there is no report. A group that does not exist, but has a history, was deleted or has expired.
+export function noReport({ status, error }, history) {
+  const [title, text] = status !== 404 ? ["This group's status is unavailable.", capitalize(error)]
+    : history.group == null ? ['The sidecars do not know this group.', capitalize(error)]
+      : ['This group was deleted, or has expired.', 'To restore its offsets, select a point in the chart.']
+  return [el('p', { className: 'verdict' }, title), el('p', {}, text)]
+}
 
 // nextSteps renders what to do. On a narrow screen only the first step is expanded, to leave space for the chart.
 export function nextSteps(g) {
