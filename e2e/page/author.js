@@ -1,8 +1,8 @@
 // Prints what a paused group's page says about the pause, as JSON. Usage: node author.js URL
 const { withBrowser } = require('./browser')
 
-withBrowser(async browser => {
-  const page = await browser.newPage()
+withBrowser(async newPage => {
+  const page = await newPage()
   await page.goto(process.argv[2])
   await page.click('#groups tbody a')
   return {

@@ -12,15 +12,11 @@ const overflow = () => {
   return { wide, cut: cut.slice(0, 5).map(e => `${e.tagName}.${e.className}: ${e.textContent.slice(0, 60)}`) }
 }
 
-async function drive(browser, width, colorScheme) {
-  const context = await browser.newContext({ viewport: { width, height: 900 }, colorScheme })
-  await context.grantPermissions(['clipboard-read', 'clipboard-write'])
-  const page = await context.newPage(), result = { width, colorScheme, errors: [] }
-  page.on('console', m => m.type() === 'error' && !/group=(deleted$|fresh&)/.test(m.location().url) && result.errors.push(m.text()))
-  page.on('pageerror', e => result.errors.push(String(e)))
+async function drive(newPage, width, colorScheme) {
+  const page = await newPage({ viewport: { width, height: 900 }, colorScheme }), result = { width, colorScheme }
   const screenshot = name => folder && page.screenshot({ path: `${folder}/${name}-${width}-${colorScheme}.png` })
 
-  const session = await context.newCDPSession(page)
+  const session = await page.context().newCDPSession(page)
   await session.send('Performance.enable', { timeDomain: 'threadTicks' })
   // The page logs when its first rows are drawn. Polling for them would cost as much as drawing them.
   await page.addInitScript(() => new MutationObserver((_, observer) => {
@@ -85,18 +81,18 @@ async function drive(browser, width, colorScheme) {
   await page.click('text=unpin')
   result.unpinned = await page.textContent('#point')
   await page.evaluate(() => { location.hash = '#group=deleted' })
-  await page.locator('#group-summary', { hasText: 'there is no such group' }).waitFor()
+  await page.locator('#group-summary', { hasText: 'This group was deleted' }).waitFor()
   await page.waitForSelector('#chart .curve')
   result.deleted = await page.textContent('#name')
   await page.evaluate(() => { location.hash = '#group=fresh' })
   await page.locator('#history-status', { hasText: 'there is no such group' }).waitFor()
   result.staleSelector = await page.isVisible('#partition-select')
-  await context.close()
+  await page.close()
   return result
 }
 
-withBrowser(async browser => {
+withBrowser(async newPage => {
   const all = []
-  for (const width of [400, 1300]) for (const scheme of ['light', 'dark']) all.push(await drive(browser, width, scheme))
+  for (const width of [400, 1300]) for (const scheme of ['light', 'dark']) all.push(await drive(newPage, width, scheme))
   return all
 })

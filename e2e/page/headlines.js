@@ -2,8 +2,8 @@
 // Usage: node headlines.js URL…
 const { withBrowser } = require('./browser')
 
-withBrowser(async browser => {
-  const all = [], page = await browser.newPage({ viewport: { width: 400, height: 900 } })
+withBrowser(async newPage => {
+  const all = [], page = await newPage({ viewport: { width: 400, height: 900 } })
   for (const url of process.argv.slice(2)) {
     await page.goto(url)
     await page.waitForSelector('#rebalances li') // the groups have arrived

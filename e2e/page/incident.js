@@ -4,8 +4,8 @@ const { withBrowser } = require('./browser')
 
 const [url, aclURL] = process.argv.slice(2)
 
-async function follow(browser, viewport) {
-  const page = await browser.newPage({ viewport, permissions: ['clipboard-read', 'clipboard-write'] }), result = {}
+async function follow(newPage, viewport) {
+  const page = await newPage({ viewport }), result = {}
   const texts = selector => page.locator(selector).allTextContents(), count = selector => page.locator(selector).count()
   const open = async () => {
     await page.click('#groups tbody a')
@@ -42,5 +42,5 @@ async function follow(browser, viewport) {
   return result
 }
 
-withBrowser(async browser =>
-  [await follow(browser, { width: 1366, height: 768 }), await follow(browser, { width: 390, height: 844 })])
+withBrowser(async newPage =>
+  [await follow(newPage, { width: 1366, height: 768 }), await follow(newPage, { width: 390, height: 844 })])

@@ -76,7 +76,7 @@ func TestCrashLoopLeadsToTheRecord(t *testing.T) {
 		t.Errorf("records were requested %d times for 6 clicks", n)
 	}
 	row := []string{"crashing", "Crash loop on orders-2 ", "Lag went from 0 to 900", "–", "–", "0.25/s", "1.2K/s", "12"}
-	peek := `offset-sidecar groups peek 'it'\''s mine' --topic ` + topic + ":5"
+	peek := "offset-sidecar groups peek --topic " + topic + `:5 'it'\''s mine'`
 	for _, s := range all {
 		for what, ok := range map[string]bool{
 			"row":          slices.Equal(s.Row, row),

@@ -1,7 +1,7 @@
 //go:build e2e
 
-// Package page_test opens the dashboard in Chromium, at phone and desktop widths and in light and dark mode, with many
-// groups and long names.
+// Package page_test opens the dashboard in Chromium, with made-up reports and with real sidecars and Kafka. Every test
+// fails on a script error. PAGE_PICTURES names a folder for screenshots.
 package page_test
 
 import (
@@ -11,8 +11,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -22,7 +20,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
-	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
 // longest is a realistically long group name. It sorts first among the unhealthy groups.
@@ -139,7 +136,6 @@ const overview = `{"summary": "3 voters, in sync, active is this sidecar, f8509b
 type observation struct {
 	Width                    int
 	ColorScheme              string
-	Errors                   []string
 	WorkMillis, FilterMillis int
 	FirstView                struct {
 		After        int // ms
@@ -175,6 +171,9 @@ func serve(t *testing.T, overview string, groups func() *report.List, options ..
 			}
 			return oneGroup(time.Now()), nil
 		},
+		History: func(_ context.Context, id string) (*lag.CommitHistory, error) {
+			return &lag.CommitHistory{Group: id}, nil
+		},
 		LagHistory: func(_ context.Context, id string, since, until time.Time, step time.Duration) (*lag.History, error) {
 			if id == "fresh" { // it has committed nothing
 				return nil, admin.ErrNoGroup
@@ -193,16 +192,9 @@ func serve(t *testing.T, overview string, groups func() *report.List, options ..
 // browse runs a browser script and decodes its JSON output into result.
 func browse(t *testing.T, result any, script string, args ...string) {
 	t.Helper()
-	cache, err := lab.Install("browser")
-	if err != nil {
-		t.Fatal(err)
-	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "node", append([]string{script}, args...)...)
-	cmd.Env = append(os.Environ(), "NODE_PATH="+filepath.Join(cache, "page/node_modules"), "PAGE_GROUP="+longest)
-	cmd.Stderr = os.Stderr
-	out, err := cmd.Output()
+	out, err := node(ctx, t, script, args...).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +221,7 @@ func TestHeadlineSummarizesHealth(t *testing.T) {
 		list.Groups = append(list.Groups, report.GroupSummary{Summary: group.Summary{Group: "c"}, Behind: new(660.0)})
 		return list
 	}
-	denied := mirroring("up to date", report.GroupSummary{Unmirrored: "no ACL"})
+	denied := mirroring("up to date", report.GroupSummary{Status: "unmirrored", Unmirrored: "no ACL"})
 	cases := []struct {
 		overview                string
 		groups                  func() *report.List
@@ -267,7 +259,6 @@ func TestDashboardInBrowser(t *testing.T) {
 	for _, s := range all {
 		t.Logf("%d %s: first view after %d ms, %d ms of work; filtered in %d ms", s.Width, s.ColorScheme, s.FirstView.After, s.WorkMillis, s.FilterMillis)
 		for what, ok := range map[string]bool{
-			"errors":      len(s.Errors) == 0,
 			"first view":  s.FirstView.Rows > 10 && s.FirstView.Rows < 30 && !s.FirstView.DetailLoaded, // more would slow it down
 			"headline":    s.Headline == "32 of 10,000 groups need attention" && strings.HasPrefix(s.Title, s.Headline),
 			"worst first": s.FirstStatus == "stalled",
