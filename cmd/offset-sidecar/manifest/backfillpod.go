@@ -176,10 +176,10 @@ func (j *backfillJob) copyMetadata(metadata *yaml.Node) {
 	}
 	j.configureVault(nodeAt(metadata, "annotations"))
 
-	for _, policy := range j.objectsOfKind("NetworkPolicy") {
+	for _, policy := range j.networkPolicies() {
 		selector := nodeAt(policy, "spec", "podSelector")
 		usesLabels := selector != nil && len(selector.Content) > 0
-		if usesLabels && j.mayBeSelectedBy(selector) && len(items(policy, "spec", "egress")) > 0 {
+		if usesLabels && len(items(policy, "spec", "egress")) > 0 {
 			j.warn("the NetworkPolicy %s allows egress by labels that the Job's pods do not have.",
 				text(policy, "metadata", "name"))
 		}

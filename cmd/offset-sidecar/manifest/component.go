@@ -3,6 +3,7 @@ package manifest
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -274,9 +275,11 @@ func (p componentPart) Pod() string { return strings.Join(p.podPath(), "/") }
 
 // SharedKind returns the kind of the workload that names the sidecar cluster.
 func (p componentPart) SharedKind() string {
-	for _, object := range slices.Concat([]*yaml.Node{p.object}, p.input.documents) {
-		kind := text(object, "kind")
-		if _, isWorkload := workloadKinds[kind]; isWorkload && objectName(object) == p.Shared {
+	if p.Name == p.Shared {
+		return p.Kind
+	}
+	for _, kind := range slices.Sorted(maps.Keys(workloadKinds)) {
+		if len(p.input.index.find(kind, byName, p.Shared)) > 0 {
 			return kind
 		}
 	}

@@ -9,6 +9,7 @@
 //
 //	manifest.go        the command
 //	input.go           reading files and folders
+//	index.go           finding the objects that concern a workload
 //	output.go          printing documents, each in its author's style
 //	layout.go          keeping the lines of an object that have not changed
 //	component.go       the patches of a Kustomize component

@@ -21,6 +21,7 @@ import (
 type manifestFile struct {
 	report
 	documents []*yaml.Node           // documents or objects
+	index     index                  // of documents
 	origins   map[*yaml.Node]*origin // of those that were read
 }
 
@@ -31,14 +32,14 @@ func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
 			"'kubectl get deployment NAME -o yaml | %s …'", c.CommandPath())
 	}
 
-	file := &manifestFile{origins: map[*yaml.Node]*origin{}}
+	file := &manifestFile{index: newIndex(), origins: map[*yaml.Node]*origin{}}
 	paths, err := file.listFiles(c.Args)
 	if err != nil {
 		return nil, err
 	}
 	var size int64
 	for _, path := range paths {
-		name, content, err := c.ReadFile(path)
+		name, content, err := c.ReadInput(path, input.Manifests)
 		if err != nil {
 			return nil, err
 		}
@@ -219,9 +220,14 @@ func (f *manifestFile) addDocument(document *yaml.Node, from *origin) {
 	}
 
 	for _, object := range objects {
-		f.documents = append(f.documents, object)
-		f.origins[object] = from
+		f.append(object, from)
 	}
+}
+
+func (f *manifestFile) append(object *yaml.Node, from *origin) {
+	f.documents = append(f.documents, object)
+	f.index.add(object)
+	f.origins[object] = from
 }
 
 // checkKeys returns an error for a repeated key, which hides the earlier value. Below the top level, it accepts a
@@ -257,8 +263,8 @@ func checkKeys(node *yaml.Node, isTop bool) error {
 // checkDuplicates returns an error if a file, whose documents start at the index first, contradicts an earlier one.
 func (f *manifestFile) checkDuplicates(first int) error {
 	for _, object := range f.documents[first:] {
-		for _, other := range f.documents[:first] {
-			if isSameObject(object, other) && !equal(root(object), root(other)) {
+		for _, other := range f.index.sameAs(object) {
+			if f.index.positions[other] < first && !equal(root(object), root(other)) {
 				return fmt.Errorf("both %s and %s define the %s %s: pass only the files of one environment",
 					f.origins[other].file, f.origins[object].file, text(object, "kind"), objectName(object))
 			}
@@ -268,13 +274,3 @@ func (f *manifestFile) checkDuplicates(first int) error {
 }
 
 func objectName(object *yaml.Node) string { return text(object, "metadata", "name") }
-
-// isSameObject reports whether two documents may define the same object in a cluster.
-func isSameObject(a, b *yaml.Node) bool {
-	if text(a, "kind") != text(b, "kind") || objectName(a) != objectName(b) {
-		return false
-	}
-	this := text(a, "metadata", "namespace")
-	that := text(b, "metadata", "namespace")
-	return this == that || this == "" || that == ""
-}

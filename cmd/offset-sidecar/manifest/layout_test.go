@@ -121,7 +121,7 @@ func valuesBelow(node *yaml.Node) []*yaml.Node {
 func TestOutputHasAnySingleChange(t *testing.T) {
 	const content = handWritten + "...\n---\n---\na: &a [b]\nc:\n- - *a\n  - |+\n    d\n\n---"
 	for i := 0; ; i++ {
-		file := &manifestFile{origins: map[*yaml.Node]*origin{}}
+		file := &manifestFile{index: newIndex(), origins: map[*yaml.Node]*origin{}}
 		if err := file.parse("in.yaml", []byte(content)); err != nil {
 			t.Fatal(err)
 		}

@@ -298,12 +298,7 @@ func (w *workload) KafkaUser() string {
 		secrets = append(secrets, text(volume, "secret", "secretName"))
 	}
 
-	for _, user := range w.objectsOfKind("KafkaUser") {
-		if name := text(user, "metadata", "name"); slices.Contains(secrets, name) {
-			return name
-		}
-	}
-	return ""
+	return objectName(cmp.Or(w.findNearby("KafkaUser", byName, secrets...)...))
 }
 
 // Principal returns the user who needs the sidecars' ACLs, or a placeholder.

@@ -37,10 +37,7 @@ func (w *workload) Annotations() map[string]string {
 
 // scalers returns the input's autoscalers of a kind that scale the workload.
 func (w *workload) scalers(kind string) []*yaml.Node {
-	return filter(w.objectsOfKind(kind), func(scaler *yaml.Node) bool {
-		target := nodeAt(scaler, "spec", "scaleTargetRef")
-		return w.hasName(cmp.Or(text(target, "kind"), "Deployment") + "/" + text(target, "name"))
-	})
+	return w.findNearby(kind, byTarget, strings.ToLower(w.String()))
 }
 
 // keepKEDAOnKafka gives the brokers' address to each KEDA trigger that would read the sidecar's from the application.
@@ -148,9 +145,9 @@ func (w *workload) checkNetworkPolicies(wantsPolicy bool) error {
 
 	var names []string
 	denied := map[string]bool{}
-	for _, policy := range w.objectsOfKind("NetworkPolicy") {
+	for _, policy := range w.networkPolicies() {
 		name := text(policy, "metadata", "name")
-		if strings.HasSuffix(name, "-sidecars") || !w.mayBeSelectedBy(nodeAt(policy, "spec", "podSelector")) {
+		if strings.HasSuffix(name, "-sidecars") {
 			continue
 		}
 		names = append(names, name)
@@ -203,16 +200,23 @@ func (w *workload) mayBeSelectedBy(selector *yaml.Node) bool {
 	return true
 }
 
+// networkPolicies returns the input's policies that may select the workload's pods.
+func (w *workload) networkPolicies() []*yaml.Node {
+	labels := labelPairs(nodeAt(w.object, w.podPath("metadata", "labels")...))
+	return filter(w.findNearby("NetworkPolicy", byLabel, append(labels, "")...), func(policy *yaml.Node) bool {
+		return w.mayBeSelectedBy(nodeAt(policy, "spec", "podSelector"))
+	})
+}
+
 // daprComponents returns the input's Dapr Components for Kafka that the workload can use.
 func (w *workload) daprComponents() []*yaml.Node {
 	annotations := nodeAt(w.object, w.podPath("metadata", "annotations")...)
 	if text(annotations, "dapr.io/enabled") != "true" {
 		return nil
 	}
-	return filter(w.objectsOfKind("Component"), func(component *yaml.Node) bool {
-		scopes := scalarsAt(component, "scopes")
-		isInScope := len(scopes) == 0 || slices.Contains(scopes, text(annotations, "dapr.io/app-id"))
-		return isInScope && strings.HasSuffix(text(component, "spec", "type"), ".kafka")
+	inScope := w.findNearby("Component", byScope, "", text(annotations, "dapr.io/app-id"))
+	return filter(inScope, func(component *yaml.Node) bool {
+		return strings.HasSuffix(text(component, "spec", "type"), ".kafka")
 	})
 }
 

@@ -55,13 +55,11 @@ func findOrigins(file, content string, documents []*yaml.Node) (all []*origin) {
 // replaced where it stands.
 func (f *manifestFile) add(objects []*yaml.Node, like *yaml.Node) {
 	for _, object := range objects {
-		i := slices.IndexFunc(f.documents, func(d *yaml.Node) bool { return isSameObject(d, object) })
-		if i >= 0 {
-			*root(f.documents[i]) = *object
-			continue
+		if same := f.index.sameAs(object); len(same) > 0 {
+			*root(same[0]) = *object
+		} else {
+			f.append(object, &origin{style: f.origins[like].style})
 		}
-		f.documents = append(f.documents, object)
-		f.origins[object] = &origin{style: f.origins[like].style}
 	}
 }
 

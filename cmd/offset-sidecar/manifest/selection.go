@@ -14,9 +14,8 @@ import (
 
 // findWorkloads returns the workloads in a file.
 func findWorkloads(file *manifestFile) (found []*workload, err error) {
-	documents := file.documents
 	var others []string
-	for _, o := range documents {
+	for _, o := range file.documents {
 		w := &workload{Kind: text(o, "kind"), Name: text(o, "metadata", "name"), object: o, input: file}
 		kind, known := workloadKinds[w.Kind]
 		switch {
@@ -40,7 +39,7 @@ func findWorkloads(file *manifestFile) (found []*workload, err error) {
 		w.APIVersion = text(o, "apiVersion")
 		w.Namespace = text(o, "metadata", "namespace")
 		w.Revision = kind.revision
-		if slices.ContainsFunc(documents, func(d *yaml.Node) bool { return w.hasName(workloadRef(d)) }) {
+		if len(file.index.find("Rollout", byTarget, strings.ToLower(w.String()))) > 0 {
 			w.Revision = workloadKinds["Rollout"].revision
 		}
 		found = append(found, w)
@@ -65,11 +64,13 @@ func selectWorkloads(all []*workload, names []string) ([]*workload, error) {
 		return nil, brokerError(broker, all)
 	}
 
-	for i, w := range selected {
-		if slices.ContainsFunc(selected[:i], func(other *workload) bool { return other.Name == w.Name }) {
+	isTaken := map[string]bool{}
+	for _, w := range selected {
+		if isTaken[w.Name] {
 			return nil, fmt.Errorf("two workloads are named %s, so their Services and Secrets would collide: "+
 				"select one with --name %s", w.Name, w)
 		}
+		isTaken[w.Name] = true
 	}
 	return selected, nil
 }

@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"cmp"
 	"encoding/base64"
 	"maps"
 	"regexp"
@@ -217,26 +218,9 @@ func expandVariables(value string, all []*setting) string {
 	return value
 }
 
-// objectsOfKind returns the input's objects of a kind that may be in the workload's namespace.
-func (w *workload) objectsOfKind(kind string) (found []*yaml.Node) {
-	for _, object := range w.input.documents {
-		namespace := text(object, "metadata", "namespace")
-		isNearby := namespace == w.Namespace || namespace == "" || w.Namespace == ""
-		if isNearby && text(object, "kind") == kind {
-			found = append(found, object)
-		}
-	}
-	return found
-}
-
 // findSource returns an object of the input, or nil.
 func (w *workload) findSource(s source) *yaml.Node {
-	for _, object := range w.objectsOfKind(s.kind) {
-		if text(object, "metadata", "name") == s.name {
-			return object
-		}
-	}
-	return nil
+	return cmp.Or(w.findNearby(s.kind, byName, s.name)...)
 }
 
 // mayBeStub reports whether an object is a Secret without stringData. In a repository, such a Secret often has

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync"
 	"text/template"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -14,15 +15,18 @@ import (
 //go:embed *.tmpl
 var templateFiles embed.FS
 
+var templates = sync.OnceValue(func() *template.Template {
+	functions := template.FuncMap{"yaml": inlineYAML, "lower": strings.ToLower, "shell": phrase.ShellQuote}
+	return template.Must(template.New("").Funcs(functions).ParseFS(templateFiles, "*.tmpl"))
+})
+
 // render executes a template with the workload.
 func (w *workload) render(name string) string { return render(name, w) }
 
 // render executes a template. The templates are valid for any workload, so it panics on an error.
 func render(name string, data any) string {
 	var out strings.Builder
-	functions := template.FuncMap{"yaml": inlineYAML, "lower": strings.ToLower, "shell": phrase.ShellQuote}
-	templates := template.Must(template.New("").Funcs(functions).ParseFS(templateFiles, "*.tmpl"))
-	if err := templates.ExecuteTemplate(&out, name, data); err != nil {
+	if err := templates().ExecuteTemplate(&out, name, data); err != nil {
 		panic(err)
 	}
 	return out.String()
