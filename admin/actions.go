@@ -76,7 +76,7 @@ func (s *Server) requireActionHeader(act http.HandlerFunc) http.Handler {
 			return
 		}
 		s.logAction(r)
-		act(w, r)
+		limitBody(act).ServeHTTP(w, r)
 	})
 }
 

@@ -20,13 +20,13 @@ func (s *Server) peekHandler() http.HandlerFunc {
 		if !ok {
 			return
 		}
-		topic := r.FormValue("topic")
-		partition, err := strconv.ParseUint(r.FormValue("partition"), 10, 31)
+		topic := r.URL.Query().Get("topic")
+		partition, err := strconv.ParseUint(r.URL.Query().Get("partition"), 10, 31)
 		if topic == "" || err != nil {
 			http.Error(w, "topic=TOPIC and partition=NUMBER are required", http.StatusBadRequest)
 			return
 		}
-		offset, err := strconv.ParseUint(cmp.Or(r.FormValue("offset"), "0"), 10, 63)
+		offset, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("offset"), "0"), 10, 63)
 		if err != nil {
 			http.Error(w, "offset must be a number, such as the field next of the previous page", http.StatusBadRequest)
 			return

@@ -42,7 +42,7 @@ type MemberInfo struct {
 	// These come from the member's gossip, and are "" until it has arrived.
 	Zone, Machine, Version, GossipAddr, PeerAddr string
 	Upstream                                     string    // see upstreamOf
-	Pod                                          string    // "" outside Kubernetes, and for earlier versions
+	Pod                                          string    // "" outside Kubernetes
 	OtherSeeds                                   bool      // its --upstream is not known to be the same as ours
 	ClientACLs                                   bool      // it runs with --client-acls upstream
 	Started                                      time.Time // of its process, by its own clock

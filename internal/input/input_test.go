@@ -47,10 +47,10 @@ func TestManualStatesEachLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, l := range []Limit{Settings, Manifests, Offsets, Ranges, AdminResponse, TokenResponse} {
+	for _, l := range []Limit{Settings, Manifests, Offsets, Ranges, Request, AdminResponse, TokenResponse} {
 		isStated := false
 		for row := range strings.Lines(strings.ToLower(string(manual))) {
-			isStated = isStated || strings.HasPrefix(row, "| "+l.Kind) && strings.Contains(row, fmt.Sprintf("| %d mib", l.MiB))
+			isStated = isStated || strings.HasPrefix(row, "| "+strings.ToLower(l.Kind)) && strings.Contains(row, fmt.Sprintf("| %d mib", l.MiB))
 		}
 		if !isStated {
 			t.Errorf("the manual has no row for %s with %d MiB", l.Kind, l.MiB)

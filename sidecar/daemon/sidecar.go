@@ -74,7 +74,7 @@ type Sidecar struct {
 
 	serving       chan struct{} // closed once the proxy has started
 	closing       chan struct{} // closed when shutdown starts
-	failed        chan error    // receives the error of a recovery that has left the sidecar without a core
+	failed        chan error    // receives an error that ends the process: a failed recovery, or an outdated cluster
 	stopWatcher   func()        // waits for a recovery in progress
 	stopRequested chan struct{} // receives a value when a stop is requested
 	closeOnce     sync.Once

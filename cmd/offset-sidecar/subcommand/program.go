@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
@@ -133,15 +134,22 @@ func (c *Invocation) Config(command string, afterFlags ...settings.Source) (*set
 	return config, nil
 }
 
-// ReadFile reads path, or stdin if path is "-". It also returns a name to use in messages. It can block
-// indefinitely, so call it before capturing signals.
+// ReadFile is ReadInput for a file of offsets.
 func (c *Invocation) ReadFile(path string) (name string, content []byte, err error) {
-	if path == "-" {
-		content, err = io.ReadAll(c.App.Reader)
-		return "stdin", content, err
+	return c.ReadInput(path, input.Offsets)
+}
+
+// ReadInput reads path, or stdin if path is "-". It also returns a name to use in messages. It can block
+// indefinitely, so call it before capturing signals.
+func (c *Invocation) ReadInput(path string, limit input.Limit) (name string, content []byte, err error) {
+	if path != "-" {
+		content, err = limit.ReadFile(path)
+		return path, content, err
 	}
-	content, err = os.ReadFile(path)
-	return path, content, err
+	if content, err = limit.Read(c.App.Reader); err != nil {
+		err = fmt.Errorf("read stdin: %w", err)
+	}
+	return "stdin", content, err
 }
 
 // CaptureSignals delivers SIGINT and SIGTERM to Signals from now on. Until it is called, they terminate the process.

@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
@@ -139,6 +140,9 @@ func readTask(c *subcommand.Invocation) (*task, error) {
 		return nil, err
 	}
 
+	if err := input.Parts.Check("parts", c.Int("parts")); err != nil {
+		return nil, c.UsageError(err.Error())
+	}
 	if t.options.ByKey {
 		err = t.chooseKeys(c)
 	} else {
@@ -165,9 +169,6 @@ func choosePart(c *subcommand.Invocation, path string, file rangefile.File) (ran
 		return parts[0], nil
 	}
 
-	if c.Int("parts") < 1 {
-		return nil, c.UsageError("--parts must be at least 1")
-	}
 	parts := file.Ranges.Slice(c.Int("parts"))
 	index := c.Int("index")
 	if index < 0 || index >= len(parts) {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -34,7 +35,7 @@ import (
 const (
 	lowDiskBytes   = 1 << 30         // warn below this much free space
 	maxClockSkew   = 5 * time.Second // warn at this clock difference
-	maxProbedAddrs = 20              // brokers, or addresses of one --join name, to probe
+	maxProbedAddrs = 20              // brokers, or addresses of one --join name, to probe at a time
 )
 
 // errChecksFailed makes 'doctor' exit with 1. The findings have already been printed.
@@ -298,20 +299,40 @@ func (d *doctor) checkBrokers(ctx context.Context) {
 		d.fail("brokers", "", "%v", d.kafka.WrapErr("listing brokers", err))
 		return
 	}
+	addrOf := func(b kadm.BrokerDetail) string { return net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))) }
+	servers := probeAll(meta.Brokers, func(b kadm.BrokerDetail) identify.Identity {
+		return identify.At(ctx, d.config.Net, addrOf(b), d.config.Upstream.Security)
+	})
+
 	bad := false
-	for _, b := range meta.Brokers[:min(len(meta.Brokers), maxProbedAddrs)] {
-		addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
-		if server := identify.At(ctx, d.config.Net, addr, d.config.Upstream.Security); !server.Kafka {
+	for i, b := range meta.Brokers {
+		if server := servers[i]; !server.Kafka {
 			bad = true
 			if !server.LoginFailed {
 				server.Fix = "the broker's advertised.listeners must be reachable from this host; " + server.Fix
 			}
-			d.fail("brokers", server.Fix, "broker %d advertises %s: %s", b.NodeID, addr, server.Problem)
+			d.fail("brokers", server.Fix, "broker %d advertises %s: %s", b.NodeID, addrOf(b), server.Problem)
 		}
 	}
 	if !bad {
 		d.ok("brokers", "%s, all reachable", phrase.Quantity(len(meta.Brokers), "broker"))
 	}
+}
+
+// probeAll returns the result of probe for each target. It runs several at a time, as each may wait for a timeout.
+func probeAll[T, R any](targets []T, probe func(T) R) []R {
+	results := make([]R, len(targets))
+	slots := make(chan struct{}, maxProbedAddrs)
+	var probes sync.WaitGroup
+	for i, target := range targets {
+		slots <- struct{}{}
+		probes.Go(func() {
+			results[i] = probe(target)
+			<-slots
+		})
+	}
+	probes.Wait()
+	return results
 }
 
 // checkTopics looks for topics that lack a Read ACL.
@@ -493,6 +514,18 @@ func (d *doctor) checkPorts() {
 	}
 }
 
+func (d *doctor) probeGossip(ctx context.Context, addr string) error {
+	conn, err := identify.Dial(ctx, d.config.Net, addr, nil)
+	if err != nil {
+		return err
+	}
+
+	// Without the label, the peer would log an unknown client.
+	_ = memberlist.AddLabelHeaderToStream(conn, d.config.Cluster)
+	_ = conn.Close()
+	return nil
+}
+
 // checkPeers resolves the names in --join and checks that the peers accept connections.
 func (d *doctor) checkPeers(ctx context.Context) {
 	if len(d.config.Peers.Join) == 0 {
@@ -512,18 +545,16 @@ func (d *doctor) checkPeers(ctx context.Context) {
 				"--join %s: %s", join, server.Problem)
 			continue
 		}
-		for _, ip := range found[:min(len(found), maxProbedAddrs)] {
+		found = slices.DeleteFunc(found, func(ip string) bool {
+			return settings.SameListener(net.JoinHostPort(ip, port), d.config.Peers.Gossip) // ourselves
+		})
+		errs := probeAll(found, func(ip string) error { return d.probeGossip(ctx, net.JoinHostPort(ip, port)) })
+		for i, ip := range found {
 			addr := net.JoinHostPort(ip, port)
-			if settings.SameListener(addr, d.config.Peers.Gossip) {
-				continue // ourselves
-			}
-			if conn, err := identify.Dial(ctx, d.config.Net, addr, nil); err == nil {
-				// Without the label, the peer would log an unknown client.
-				_ = memberlist.AddLabelHeaderToStream(conn, d.config.Cluster)
-				_ = conn.Close()
+			if errs[i] == nil {
 				reachable = append(reachable, addr)
 			} else {
-				unreachable = append(unreachable, fmt.Sprintf("%s (%s)", addr, identify.Unreachable(ip, err).Problem))
+				unreachable = append(unreachable, fmt.Sprintf("%s (%s)", addr, identify.Unreachable(ip, errs[i]).Problem))
 			}
 		}
 	}

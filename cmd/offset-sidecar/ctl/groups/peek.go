@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/urfave/cli/v2"
@@ -77,13 +78,14 @@ func parsePeekFlags(c *subcommand.Invocation, targets selection) (seekTarget, er
 	offset, err := strconv.ParseInt(text, 10, 63)
 	namesRecord := len(targets) == 1 && targets[0].Partition >= 0 && c.IsSet("offset") && !c.IsSet("count")
 
+	countErr := input.Records.Check("count", c.Int("count"))
 	switch {
 	case err != nil:
 		err = c.UsageError("--offset must be an offset, +N or -N")
 	case c.IsSet("offset") && len(targets) == 0 && !c.Bool("all-topics"):
 		err = c.UsageError("--offset requires --topic or --all-topics")
-	case c.Int("count") < 1:
-		err = c.UsageError("--count must be at least 1")
+	case countErr != nil:
+		err = c.UsageError(countErr.Error())
 	case c.IsSet("value-file") && !namesRecord:
 		err = c.UsageError("--value-file requires one --topic TOPIC:PARTITION and --offset, without --count")
 	}
@@ -190,6 +192,7 @@ func (p *peekedPartition) read(ctx context.Context, k *remote.Kafka, query peek.
 	query.Topic = p.Topic
 	query.Partition = p.Partition
 	query.Offset = p.wanted
+	query.Leaders = &k.Raw.Leaders
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -174,5 +174,6 @@ func mostlyBefore(records []peek.Record, t time.Time) bool {
 func readPage(ctx context.Context, k *remote.Kafka, query peek.Query) (*peek.Page, error) {
 	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
 	defer cancel()
+	query.Leaders = &k.Raw.Leaders
 	return peek.Read(ctx, k.Raw, query)
 }

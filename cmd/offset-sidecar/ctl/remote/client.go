@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -20,7 +21,8 @@ import (
 // and coordinators, so one that hangs can fail any request. Client asks a seed that has responded.
 type Client struct {
 	*kgo.Client
-	seeds *seedList
+	Leaders peek.Leaders // for [peek.Query]
+	seeds   *seedList
 
 	mu           sync.Mutex
 	coordinators map[string]int32             // by group
