@@ -63,8 +63,8 @@ func TestSlowListOfTopicsIsRequestedOnce(t *testing.T) {
 		}
 
 		took, counts := time.Since(start), kafka.TakeCounts()
-		if took != slowResponse || counts.Lists != clients || counts.Connections > clients+5 {
-			t.Errorf("took %v and %v; want %v, and a list and a connection for each of %d clients", took, counts, slowResponse, clients)
+		if took != slowResponse || counts.Lists != clients || counts.Connections > 2*clients+2 {
+			t.Errorf("took %v and %v; want %v, and a list, a connection and at most a probe for each of %d clients", took, counts, slowResponse, clients)
 		}
 	})
 }

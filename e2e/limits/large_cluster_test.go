@@ -53,14 +53,14 @@ func (c container) exec(args ...string) string {
 	return string(out)
 }
 
-// checkMemory checks that the sidecar has survived, and that the container has needed at most half of its limit.
-func (c container) checkMemory() {
+// checkMemory checks that the sidecar has survived, and that the container has needed at most this many MiB.
+func (c container) checkMemory(most int64) {
 	c.t.Helper()
 	rig.Check(c.t, c.cgroup.Check())
 	peak, _ := c.cgroup.PeakPinned()
 	c.t.Logf("the container's peak was %d MiB", peak>>20)
-	if !c.Alive() || peak > memoryLimit/2 {
-		c.t.Errorf("the sidecar is alive: %v; want it to stay within %d MiB", c.Alive(), memoryLimit/2>>20)
+	if !c.Alive() || peak>>20 > most {
+		c.t.Errorf("the sidecar is alive: %v; want it to stay within %d MiB", c.Alive(), most)
 	}
 }
 
@@ -86,7 +86,7 @@ func TestLargeClusterFitsInLittleMemory(t *testing.T) {
 			heartbeat.MemberEpoch = resp.MemberEpoch
 			return resp.Assignment != nil && len(resp.Assignment.Topics) == 1
 		})
-		c.checkMemory()
+		c.checkMemory(64)
 	})
 
 	t.Run("32 sarama clients start together", func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestLargeClusterFitsInLittleMemory(t *testing.T) {
 			})
 		}
 		clients.Wait()
-		c.checkMemory()
+		c.checkMemory(96)
 	})
 
 	t.Run("commands", func(t *testing.T) {
@@ -125,6 +125,6 @@ func TestLargeClusterFitsInLittleMemory(t *testing.T) {
 				t.Errorf("%v: want %q in:\n%s", args, want, output[max(0, len(output)-2000):])
 			}
 		}
-		c.checkMemory()
+		c.checkMemory(128)
 	})
 }

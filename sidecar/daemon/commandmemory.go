@@ -18,7 +18,7 @@ const (
 )
 
 // ShareMemory makes a command leave memory for the other processes of its cgroup, if that has a limit. Unless GOMEMLIMIT
-// is set, it sets Go's memory limit to half of what is free. If the cgroup is nevertheless about to run out, it calls
+// is set, it sets Go's memory limit to a third of what is free. If the cgroup is nevertheless about to run out, it calls
 // stop, from another goroutine.
 func ShareMemory(lookup func(string) (string, bool), stop func(error)) {
 	group := findMemoryCgroup(os.ReadFile)
@@ -26,7 +26,7 @@ func ShareMemory(lookup func(string) (string, bool), stop func(error)) {
 		return
 	}
 	if text, _ := lookup("GOMEMLIMIT"); text == "" {
-		debug.SetMemoryLimit(max(group.free()/2, smallCommandMemory))
+		debug.SetMemoryLimit(max(group.free()/3, smallCommandMemory))
 	}
 
 	go func() {

@@ -34,7 +34,8 @@ func (k *Kafka) FirstRecords(ctx context.Context, topics kadm.TopicDetails, at t
 	var mu sync.Mutex
 	found := map[group.Partition]Record{}
 
-	byLeader := partitionsByLeader(topics)
+	byLeader := partitionsByLeader{}
+	topics.EachPartition(func(p kadm.PartitionDetail) { byLeader.add(p.Topic, p.Partition, p.Leader) })
 	concurrently(ctx, slices.Collect(maps.Keys(byLeader)), maxConcurrentLeaders, func(node int32) {
 		resp, err := k.Raw.askBroker(ctx, node, listOffsetsRequest(at.UnixMilli(), byLeader[node]))
 		if err != nil {

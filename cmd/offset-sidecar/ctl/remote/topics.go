@@ -73,13 +73,13 @@ func (k *Kafka) ListOffsets(ctx context.Context, timestamp int64, topics ...stri
 func (k *Kafka) listOffsetsUntil(
 	ctx context.Context, deadline time.Time, timestamp int64, names []string,
 ) (OffsetLookup, error) {
-	topics, err := k.DescribeTopics(ctx, names)
+	topics, byLeader, err := k.findLeaders(ctx, names)
 	if err != nil {
 		return nil, err
 	}
 
 	responses := map[int32]func() OffsetLookup{}
-	for node, partitions := range partitionsByLeader(topics) {
+	for node, partitions := range byLeader {
 		responses[node] = slowlock.OnceValue(func() OffsetLookup { return k.askLeader(ctx, node, timestamp, partitions) })
 		go responses[node]()
 	}
@@ -91,15 +91,15 @@ func (k *Kafka) listOffsetsUntil(
 	})
 
 	return func(topic string, partition int32) (int64, error) {
-		p, exists := topics[topic].Partitions[partition]
+		leader, exists := topics[topic].leaders[partition]
 		if !exists {
-			return 0, cmp.Or[error](topics[topic].Err, kerr.UnknownTopicOrPartition)
+			return 0, cmp.Or[error](topics[topic].err, kerr.UnknownTopicOrPartition)
 		}
-		if p.Leader < 0 {
+		if leader < 0 {
 			return 0, errors.New("the partition has no leader, so its offset range is unknown; is a broker down?")
 		}
 
-		offsetOf := responses[p.Leader]()
+		offsetOf := responses[leader]()
 		offset, err := offsetOf(topic, partition)
 		if !kerr.IsRetriable(err) || time.Now().After(deadline) {
 			return offset, err
@@ -112,20 +112,56 @@ func (k *Kafka) listOffsetsUntil(
 	}, nil
 }
 
-func partitionsByLeader(topics kadm.TopicDetails) map[int32]kadm.TopicsSet {
-	byLeader := map[int32]kadm.TopicsSet{}
-	topics.EachPartition(func(p kadm.PartitionDetail) {
-		if p.Leader >= 0 {
-			partitions := byLeader[p.Leader]
-			partitions.Add(p.Topic, p.Partition)
-			byLeader[p.Leader] = partitions
+// topicLeaders is what ListOffsets keeps of a topic. A list of all groups can need it for a whole cluster, for which
+// kadm.TopicDetails would take too much memory.
+type topicLeaders struct {
+	leaders map[int32]int32 // by partition; negative if there is none
+	err     error
+}
+
+// partitionsByLeader has each broker's partitions. Add them topic by topic.
+type partitionsByLeader map[int32][]group.Partition
+
+func (b partitionsByLeader) add(topic string, partition, leader int32) {
+	if leader >= 0 {
+		b[leader] = append(b[leader], group.Partition{Topic: topic, Index: partition})
+	}
+}
+
+// findLeaders describes the named topics.
+func (k *Kafka) findLeaders(
+	ctx context.Context, names []string,
+) (topics map[string]topicLeaders, byLeader partitionsByLeader, err error) {
+	if len(names) == 0 {
+		return nil, nil, nil
+	}
+	resp, err := metadataRequest(names...).RequestWith(ctx, k.Raw)
+	if err != nil {
+		return nil, nil, k.WrapErr("describing topics", err)
+	}
+
+	topics = map[string]topicLeaders{}
+	byLeader = partitionsByLeader{}
+	for _, t := range resp.Topics {
+		if t.Topic == nil {
+			continue
 		}
-	})
-	return byLeader
+		if _, isRepeated := topics[*t.Topic]; isRepeated {
+			continue
+		}
+
+		leaders := make(map[int32]int32, len(t.Partitions))
+		for _, p := range t.Partitions {
+			leaders[p.Partition] = p.Leader
+			byLeader.add(*t.Topic, p.Partition, p.Leader)
+		}
+		topics[*t.Topic] = topicLeaders{leaders, kerr.ErrorForCode(t.ErrorCode)}
+	}
+	return topics, byLeader, nil
 }
 
 // askLeader lists the offsets of one broker's partitions.
-func (k *Kafka) askLeader(ctx context.Context, node int32, timestamp int64, partitions kadm.TopicsSet) OffsetLookup {
+func (k *Kafka) askLeader(ctx context.Context, node int32, timestamp int64, partitions []group.Partition) OffsetLookup {
 	const unreachable = "the partition leader is unreachable"
 	if timestamp < 0 {
 		response, err := k.Raw.askBrokerWithin(ctx, ListOffsetsTimeout, node, listOffsetsRequest(timestamp, partitions))
@@ -155,10 +191,14 @@ func failedLookup(problem string, cause error) OffsetLookup {
 
 // lookupIn returns the offsets of a response. endOf is for the partitions that have none, and may be nil.
 func lookupIn(response kmsg.Response, endOf OffsetLookup) OffsetLookup {
-	listed := map[group.Partition]kmsg.ListOffsetsResponseTopicPartition{}
+	type result struct {
+		offset    int64
+		errorCode int16
+	}
+	listed := map[group.Partition]result{}
 	for _, t := range response.(*kmsg.ListOffsetsResponse).Topics {
 		for _, p := range t.Partitions {
-			listed[group.Partition{Topic: t.Topic, Index: p.Partition}] = p
+			listed[group.Partition{Topic: t.Topic, Index: p.Partition}] = result{p.Offset, p.ErrorCode}
 		}
 	}
 
@@ -167,31 +207,31 @@ func lookupIn(response kmsg.Response, endOf OffsetLookup) OffsetLookup {
 		switch {
 		case !found:
 			return 0, kerr.UnknownTopicOrPartition
-		case p.ErrorCode != 0:
-			return 0, kerr.ErrorForCode(p.ErrorCode)
-		case p.Offset < 0 && endOf != nil:
+		case p.errorCode != 0:
+			return 0, kerr.ErrorForCode(p.errorCode)
+		case p.offset < 0 && endOf != nil:
 			return endOf(topic, partition)
 		}
-		return p.Offset, nil
+		return p.offset, nil
 	}
 }
 
-func listOffsetsRequest(timestamp int64, partitions kadm.TopicsSet) *kmsg.ListOffsetsRequest {
+func listOffsetsRequest(timestamp int64, partitions []group.Partition) *kmsg.ListOffsetsRequest {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.TimeoutMillis = int32(timestampLookupTimeout.Milliseconds())
 	if timestamp == LastStable {
 		timestamp = LogEnd
 		req.IsolationLevel = lag.ReadCommitted
 	}
-	for name, indexes := range partitions {
-		topic := kmsg.ListOffsetsRequestTopic{Topic: name}
-		for index := range indexes {
-			p := kmsg.NewListOffsetsRequestTopicPartition()
-			p.Partition = index
-			p.Timestamp = timestamp
-			topic.Partitions = append(topic.Partitions, p)
+	for i, partition := range partitions {
+		if i == 0 || partitions[i-1].Topic != partition.Topic {
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: partition.Topic})
 		}
-		req.Topics = append(req.Topics, topic)
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition = partition.Index
+		p.Timestamp = timestamp
+		topic := &req.Topics[len(req.Topics)-1]
+		topic.Partitions = append(topic.Partitions, p)
 	}
 	return req
 }
