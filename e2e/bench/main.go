@@ -12,7 +12,7 @@
 //
 // With -only, backlog measures Kafka alone on the load that backfill, backfill-by-key and backfill-trusted measure
 // with workers.
-// The benchmark datapath needs both root and -against.
+// The benchmark datapath needs both root and -against. The benchmark scale runs alone, on a large fake cluster.
 package main
 
 import (
@@ -80,7 +80,8 @@ func main() {
 	for _, p := range parts {
 		names = append(names, p.name)
 	}
-	only := flag.String("only", "", "run only these benchmarks, separated by commas: "+strings.Join(names, ", "))
+	only := flag.String("only", "", "run only these benchmarks, separated by commas: "+strings.Join(names, ", ")+"; or scale")
+	grow := flag.String("grow", "", "dimensions in which scale grows, separated by commas; all if empty")
 	other := flag.String("against", "", "path of another sidecar binary to compare this build with")
 	mode := flag.String("upstream-offsets", "mirror", "mode in which -against compares commits")
 	duration := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
@@ -93,7 +94,12 @@ func main() {
 	if *other != "" && *only == "" {
 		*only = "against"
 	}
-	err := run(*only, *other, *mode, *duration)
+	var err error
+	if *only == "scale" {
+		err = scale(*grow)
+	} else {
+		err = run(*only, *other, *mode, *duration)
+	}
 	lab.Cleanup()
 	if err != nil {
 		log.Println("bench:", err)

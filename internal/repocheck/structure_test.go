@@ -29,7 +29,7 @@ const stateMachines = "./coordinator/group ./coordinator/ownership ./proxy/acl .
 
 const testHelpers = "./internal/bigkafka ./internal/cmdtest ./internal/loopback ./internal/memnet ./internal/syncbuf " +
 	"./internal/testseed ./internal/tier ./internal/tlstest ./internal/wait ./cmd/offset-sidecar/sidecartest " +
-	"./coordinator/coordinatortest ./replicate/peer/peertest"
+	"./cmd/offset-sidecar/scaletest ./coordinator/coordinatortest ./replicate/peer/peertest"
 
 // prohibitions lists direct imports that would break the architecture, beyond the order of the top-level folders
 // (layers_test.go). The patterns are those of the go command. except exempts some of the packages, and allowed some of
