@@ -202,18 +202,20 @@ func TestDashboardFollowsOutages(t *testing.T) {
 
 	t.Log("Kafka denies the mirroring")
 	b.do("nav a", "click")
-	waitOffsets(t, upstream, "billing", orders, 777)
-	_, err := upstream.CreateACLs(rig.Context(t), kadm.NewACLs().Groups("billing").
+	consume(t, viewed.Addr(), orders, "audit")
+	waitOffsets(t, upstream, "audit", orders, 777)
+	_, err := upstream.CreateACLs(rig.Context(t), kadm.NewACLs().Groups("audit").
 		ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll).Deny("User:ANONYMOUS").DenyHosts())
 	rig.Check(t, err)
 	b.expect("#summary", "Offsets of 1 group not mirrored")
+	b.expect(`#groups tr:has-text("audit")`, "Not mirrored")
 	b.picture("unmirrored")
 
 	t.Log("Kafka is unreachable")
 	k.Brokers[0].Kill()
 	b.expect("#summary", "Kafka unreachable", "Offsets not mirrored")
 	b.expect("#headline", "Upstream cluster is unreachable")
-	b.do("#groups tbody a", "click")
+	b.do(`#groups a:text("billing")`, "click")
 	b.expect("#group-summary", "not responding")
 	b.expect("#history-status", "unavailable from the upstream cluster")
 	b.picture("no-kafka")
