@@ -9,8 +9,8 @@ import (
 // quotedNames has the names in a response, quoted for a shell. The dashboard builds commands from them, so that it needs
 // no quoting of its own.
 type quotedNames struct {
-	Group  string            `json:"group"`  // as the last arguments of a command
-	Topics map[string]string `json:"topics"` // by name
+	Group  string            `json:"group"`  // the group as the last arguments of a command
+	Topics map[string]string `json:"topics"` // its topics, by name
 }
 
 func newQuotedNames(group string) quotedNames {
@@ -20,7 +20,7 @@ func newQuotedNames(group string) quotedNames {
 // quotedReport is the JSON of /groups/G.
 type quotedReport struct {
 	*report.Report
-	Quoted quotedNames `json:"quoted"`
+	Quoted quotedNames `json:"quoted"` // only from the admin port: its names, quoted for a shell
 }
 
 // quoteReport adds the quoted names to a report, which may be nil.

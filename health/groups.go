@@ -34,14 +34,14 @@ type Group struct {
 
 // Activity is a group's recent past. It appears in reports, not in metrics.
 type Activity struct {
-	LagTrend []int64  `json:"lag_trend"` // total lag at regular intervals, ending with the current one
-	Rates    *Rates   `json:"rates,omitempty"`
-	Blocked  *Blocked `json:"blocked,omitempty"`
-	Paused   int      `json:"paused,omitempty"` // the number of paused partitions
+	LagTrend []int64  `json:"lag_trend"`         // total lag at regular intervals, ending with the current one
+	Rates    *Rates   `json:"rates,omitempty"`   // how fast the group consumes, and records arrive
+	Blocked  *Blocked `json:"blocked,omitempty"` // the partitions in which it makes no progress
+	Paused   int      `json:"paused,omitempty"`  // the number of paused partitions
 	// Losses are the times, in Unix milliseconds, of the last scans that found a member replaced at a stuck offset.
 	Losses []int64 `json:"losses_ms,omitempty"`
 
-	Uncommitted    Uncommitted `json:"uncommitted,omitzero"`
+	Uncommitted    Uncommitted `json:"uncommitted,omitzero"`       // what the total lag leaves out, for lack of a commit
 	Backlog        bool        `json:"backlog,omitempty"`          // the group's commits leave old records unread
 	CatchUpSeconds float64     `json:"catch_up_seconds,omitempty"` // until that ends, at the current rates
 }
@@ -51,8 +51,8 @@ func (a *Activity) IsCrashing() bool { return a != nil && a.Blocked != nil && a.
 
 // Uncommitted counts what a total lag leaves out: the partitions that have records but no committed offset.
 type Uncommitted struct {
-	Partitions int   `json:"partitions"`
-	Records    int64 `json:"records"`
+	Partitions int   `json:"partitions"` // how many partitions have records but no commit
+	Records    int64 `json:"records"`    // how many records they have
 }
 
 // Add counts a partition n times, unless it has no records.
@@ -65,15 +65,15 @@ func (u *Uncommitted) Add(n int, records int64) {
 
 // Rates is how fast a group's committed offsets and the ends of its partitions advance, per second.
 type Rates struct {
-	Consumed float64 `json:"consumed"`
-	Produced float64 `json:"produced"`
+	Consumed float64 `json:"consumed"` // offsets committed per second
+	Produced float64 `json:"produced"` // offsets appended per second
 }
 
 // Blocked counts the partitions in which a group's consumers make no progress, and names the first.
 type Blocked struct {
-	Partitions int    `json:"partitions"`
-	Topic      string `json:"topic"`
-	Partition  int32  `json:"partition"`
+	Partitions int    `json:"partitions"`           // how many partitions make no progress
+	Topic      string `json:"topic"`                // the topic of the first
+	Partition  int32  `json:"partition"`            // its number
 	CrashLoop  bool   `json:"crash_loop,omitempty"` // their members keep being replaced
 }
 

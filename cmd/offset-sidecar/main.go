@@ -79,7 +79,7 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 			job.Command(p),
 			p.NewCommand("trace GROUP [TIME]",
 				"trace every request of a group for a limited time, regardless of sampling",
-				local.Trace, subcommand.Flags("run", "admin"))),
+				local.Trace, subcommand.Flags("run", "admin"), subcommand.OutputFlag)),
 
 		subcommand.Section("Deploy sidecars",
 			p.NewCommand("run [-- COMMAND…]",
@@ -97,9 +97,7 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 		subcommand.Section("Migrate groups", migrate.Command(p), local.Handover(p)),
 
 		subcommand.Section("Operate sidecars",
-			p.NewCommand("status",
-				"show the status of the local sidecar and its cluster",
-				local.Status, subcommand.ViewFlags()),
+			local.Status(p),
 			p.NewCommand("members",
 				"list the cluster's sidecars with their roles, replication lag and addresses",
 				local.Members, subcommand.ViewFlags()),

@@ -44,10 +44,10 @@ const (
 // MemberName identifies a member.
 type MemberName struct {
 	ID       string `json:"member"`
-	Instance string `json:"instance,omitempty"` // set for static members
+	Instance string `json:"instance,omitempty"` // its group.instance.id, if it is a static member
 	Client   string `json:"client_id"`
 	Host     string `json:"host"`
-	Pod      string `json:"pod,omitempty"`    // filled in for reports, if known
+	Pod      string `json:"pod,omitempty"`    // its pod's name; filled in for reports, if known
 	Reason   string `json:"reason,omitempty"` // the client's reason for joining or leaving (KIP-800)
 	// PollInterval is the member's max.poll.interval.ms, set if it left because it exceeded that interval. Java clients
 	// report this as their reason; for other clients it is inferred.
@@ -56,11 +56,11 @@ type MemberName struct {
 
 // Cause is one reason for a rebalance, with the members it applies to.
 type Cause struct {
-	Why     RebalanceReason `json:"why"`
+	Why     RebalanceReason `json:"why"`                  // the reason
 	At      time.Time       `json:"at"`                   // when it first occurred
 	Timeout int32           `json:"timeout_ms,omitempty"` // the longest timeout that was exceeded
-	Count   int             `json:"count"`
-	Members []MemberName    `json:"members"` // at most maxListedNames
+	Count   int             `json:"count"`                // how often it occurred
+	Members []MemberName    `json:"members"`              // some of the members to which it applies
 }
 
 // Outcome is how a rebalance ended.
@@ -77,19 +77,19 @@ const (
 // join phase.
 type Rebalance struct {
 	Group      string    `json:"group"`
-	Type       string    `json:"group_type"` // classic or consumer
-	Generation int32     `json:"generation"` // the resulting generation, or group epoch with KIP-848
-	Outcome    Outcome   `json:"outcome"`
-	Causes     []Cause   `json:"causes"`
-	Members    int       `json:"members"` // in the resulting generation
-	Assignor   string    `json:"assignor,omitempty"`
-	Began      time.Time `json:"began"`  // start of the join phase
-	Joined     time.Time `json:"joined"` // end of the join phase
-	Ended      time.Time `json:"ended"`
-	// Last is the last member to join, if several joined, and LastMillis is how long after Began it did so. Both are
-	// unset for a group's initial rebalance, which always waits.
+	Type       string    `json:"group_type"`         // classic or consumer
+	Generation int32     `json:"generation"`         // the resulting generation, or group epoch with KIP-848
+	Outcome    Outcome   `json:"outcome"`            // how it ended
+	Causes     []Cause   `json:"causes"`             // why it began
+	Members    int       `json:"members"`            // the number of members in the resulting generation
+	Assignor   string    `json:"assignor,omitempty"` // the assignor that was chosen
+	Began      time.Time `json:"began"`              // start of the join phase
+	Joined     time.Time `json:"joined"`             // end of the join phase
+	Ended      time.Time `json:"ended"`              // when it ended
+	// Last is the last member to join, if several joined. It is unset for a group's initial rebalance, which always
+	// waits.
 	Last        *MemberName `json:"last,omitempty"`
-	LastMillis  int64       `json:"last_ms,omitempty"`
+	LastMillis  int64       `json:"last_ms,omitempty"` // how long after Began that member joined
 	Explanation string      `json:"because,omitempty"` // the causes as a sentence; filled in for reports
 }
 

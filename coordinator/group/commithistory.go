@@ -9,16 +9,16 @@ import (
 // TopicID distinguishes it from the commits in a recreated topic of the same name.
 type Commit struct {
 	Topic     string    `json:"topic"`
-	TopicID   []byte    `json:"topic_id,omitempty"` // at commit time; nil if unknown
+	TopicID   []byte    `json:"topic_id,omitempty"` // the topic's id at commit time, if known
 	Partition int32     `json:"partition"`
-	Offset    int64     `json:"offset"` // -1 if the offset was deleted
-	At        time.Time `json:"at"`
+	Offset    int64     `json:"offset"` // the committed offset; -1 if it was deleted
+	At        time.Time `json:"at"`     // when it was committed
 	Metadata  string    `json:"metadata,omitempty"`
 
 	// Imported is set if the sidecars found this offset upstream. They do not know what happened there since the
 	// partition's previous commit.
 	Imported bool `json:"imported,omitempty"`
-	// WithoutMembers is set if the commit is one of the group's [Jumps].
+	// WithoutMembers is set if the offset jumped while the group had no members. See [Jumps].
 	WithoutMembers bool `json:"without_members,omitempty"`
 	// FromEvent is set if only a seek's event shows this offset. The log lacks it, so it is unknown how long it lasted.
 	FromEvent bool `json:"from_event,omitempty"`

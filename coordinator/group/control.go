@@ -22,18 +22,19 @@ const (
 
 // Control is the state of a group's pauses and seeks. It is the value of the control record.
 type Control struct {
-	Pauses Pauses `json:"pauses,omitempty"`
+	Pauses Pauses `json:"pauses,omitempty"` // its pauses, of which a later one overrides an earlier one
 	// Uncommitted has the partition count of each topic in which a paused partition has no offset. It outlasts the
 	// members and a failover, after which neither the subscription nor the topics may be known.
 	Uncommitted map[string]int32 `json:"uncommitted,omitempty"`
 	// KeepsOut means that the pause has removed all members. See [quirks.Framework.ChecksAssignment].
 	KeepsOut bool   `json:"streams,omitempty"`
-	Seeks    []Seek `json:"seeks,omitempty"` // at most one per partition
+	Seeks    []Seek `json:"seeks,omitempty"` // its recent live seeks, at most one per partition
 	// Reassign is true until the members' assignments reflect which partitions are withheld.
-	Reassign       bool         `json:"reassign,omitempty"`
-	DeadlineMillis int32        `json:"deadline_ms,omitempty"` // of the last seek; 0 if it has none
-	Removed        []MemberName `json:"removed,omitempty"`     // members that were late for that seek
-	Removal        *Removal     `json:"removal,omitempty"`     // of the last command
+	Reassign bool `json:"reassign,omitempty"`
+	// The --release-timeout of the last seek; 0 if it has none.
+	DeadlineMillis int32        `json:"deadline_ms,omitempty"`
+	Removed        []MemberName `json:"removed,omitempty"` // members that were late for that seek
+	Removal        *Removal     `json:"removal,omitempty"` // which members the last command may remove
 	// AssignAfter is the earliest time at which the group assigns partitions again, or zero. See
 	// quirks.RejoinWait.
 	AssignAfter time.Time `json:"assign_after,omitzero"`

@@ -22,8 +22,8 @@ const (
 
 // Author is who made a change, how and why. All of it is what the client has declared.
 type Author struct {
-	User   string `json:"user,omitempty"`
-	Reason string `json:"reason,omitempty"`
+	User   string `json:"user,omitempty"`   // who made the change
+	Reason string `json:"reason,omitempty"` // their --reason
 	// Command is undo, import or clone, if that subcommand has made a seek or a reset.
 	Command string `json:"command,omitempty"`
 }

@@ -50,10 +50,10 @@ const (
 // Target names what a Command applies to. For a pause or resume, an empty Topic means all topics, and the Partition
 // AllPartitions all of a topic's.
 type Target struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Offset    int64  `json:"offset,omitempty"`   // for a seek or a reset
-	Metadata  string `json:"metadata,omitempty"` // for a seek
+	Topic     string `json:"topic"`              // the topic's name; empty for the whole group
+	Partition int32  `json:"partition"`          // the partition's number; -1 for all
+	Offset    int64  `json:"offset,omitempty"`   // the new offset, for a seek or a reset
+	Metadata  string `json:"metadata,omitempty"` // its metadata, for a seek
 	// OnlyForward makes a seek keep the group's offset, if its consumers get past Offset before that is written.
 	OnlyForward bool `json:"only_forward,omitempty"`
 }

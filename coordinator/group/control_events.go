@@ -22,11 +22,11 @@ const (
 // Event is a command that was executed, the end of a timed pause, or an overwrite.
 type Event struct {
 	Author
-	ID      string    `json:"id"`
-	Action  Action    `json:"action"`
-	At      time.Time `json:"at"`
-	Until   time.Time `json:"until,omitzero"`    // of a pause
-	Targets []Target  `json:"targets,omitempty"` // of an event without moves
+	ID      string    `json:"id"`                // the id of the command or change
+	Action  Action    `json:"action"`            // what was done
+	At      time.Time `json:"at"`                // when
+	Until   time.Time `json:"until,omitzero"`    // when a pause ends by itself
+	Targets []Target  `json:"targets,omitempty"` // what it applies to, unless it has Moves
 	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek or an overwrite has written
 
 	// Automatic is set for a resume at the end of a timed pause.
@@ -41,9 +41,9 @@ type Move struct {
 	Topic     string `json:"topic"`
 	TopicID   []byte `json:"topic_id,omitempty"`
 	Partition int32  `json:"partition"`
-	From      int64  `json:"from"` // -1 if there was no offset
-	To        int64  `json:"to"`
-	Written   int64  `json:"written_ms"` // Unix milliseconds
+	From      int64  `json:"from"`       // the old offset; -1 if there was none
+	To        int64  `json:"to"`         // the new offset
+	Written   int64  `json:"written_ms"` // when it was written, in Unix milliseconds
 }
 
 func (m *Move) partition() Partition { return Partition{m.Topic, m.Partition} }

@@ -49,34 +49,33 @@ const (
 // Description is a detailed snapshot of a group. It stays valid when the State changes.
 type Description struct {
 	Group        string    `json:"group"`
-	Type         string    `json:"group_type,omitempty"` // classic or consumer
-	State        string    `json:"state"`                // as Kafka names it
-	Since        time.Time `json:"since,omitzero"`
-	ProtocolType string    `json:"protocol_type"`
-	Protocol     string    `json:"protocol"`
-	Generation   int32     `json:"generation"`
-	Leader       string    `json:"leader"` // member id
-	// The rebalance in progress: its start, the deadline of its current phase, and its causes.
-	Began   time.Time `json:"began,omitzero"`
-	Until   time.Time `json:"until,omitzero"`
-	Initial bool      `json:"first"` // initial rebalance: it waits for more members until the deadline
-	Causes  []Cause   `json:"causes"`
+	Type         string    `json:"group_type,omitempty"` // the group's protocol: classic or consumer
+	State        string    `json:"state"`                // its state, as Kafka names it
+	Since        time.Time `json:"since,omitzero"`       // when it entered that state
+	ProtocolType string    `json:"protocol_type"`        // the kind of its members, such as consumer or connect
+	Protocol     string    `json:"protocol"`             // its assignor
+	Generation   int32     `json:"generation"`           // its generation, or group epoch with KIP-848
+	Leader       string    `json:"leader"`               // the id of the member that assigns the partitions
+	Began        time.Time `json:"began,omitzero"`       // the start of the rebalance in progress
+	Until        time.Time `json:"until,omitzero"`       // the deadline of that rebalance's current phase
+	Initial      bool      `json:"first"`                // initial rebalance: it waits for more members until the deadline
+	Causes       []Cause   `json:"causes"`               // why that rebalance began
 
-	Members []MemberDescription `json:"members"`
-	Pending []Pending           `json:"pending"`
-	Offsets []OffsetDescription `json:"offsets"`
+	Members []MemberDescription `json:"members"`           // its members
+	Pending []Pending           `json:"pending"`           // the member ids that were issued but have not joined yet
+	Offsets []OffsetDescription `json:"offsets"`           // its partitions, with their offsets and lag
 	Control *Control            `json:"control,omitempty"` // its pauses and recent seeks
 
-	// These are set in the response to a command.
-	PauseCopy  *PauseCopy  `json:"pause_copy,omitempty"`
-	OffsetCopy *OffsetCopy `json:"offset_copy,omitempty"`
+	PauseCopy  *PauseCopy  `json:"pause_copy,omitempty"`  // only in the response to a command
+	OffsetCopy *OffsetCopy `json:"offset_copy,omitempty"` // only in the response to a command
 	// These are always true. The commands of 0.8.0 refuse or warn without them, and older sidecars lack KnowsFrameworks.
-	AppliesRemoval  bool `json:"applies_removal,omitempty"`
-	AppliesStarts   bool `json:"applies_starts,omitempty"`
-	KeepsHolds      bool `json:"keeps_holds,omitempty"`
-	RecordsAuthor   bool `json:"records_author,omitempty"`
-	KnowsFrameworks bool `json:"knows_frameworks,omitempty"`
-	// Stalled has the ids of the members that hang or keep crashing, if a command was only validated.
+	AppliesRemoval  bool `json:"applies_removal,omitempty"`  // only in the response to a command
+	AppliesStarts   bool `json:"applies_starts,omitempty"`   // only in the response to a command
+	KeepsHolds      bool `json:"keeps_holds,omitempty"`      // only in the response to a command
+	RecordsAuthor   bool `json:"records_author,omitempty"`   // only in the response to a command
+	KnowsFrameworks bool `json:"knows_frameworks,omitempty"` // only in the response to a command
+	// Stalled has the ids of the members that hang or keep crashing. It is only in the response to a command that was
+	// validated.
 	Stalled []string `json:"stalled,omitempty"`
 
 	captured []capturedTopic
@@ -108,21 +107,22 @@ type PauseCopy struct {
 // MemberDescription is a snapshot of one member.
 type MemberDescription struct {
 	MemberName
-	Type             string            `json:"member_type,omitempty"` // its protocol: classic or consumer
-	Epoch            int32             `json:"epoch"`                 // the generation, in a classic group
-	Activity         Activity          `json:"doing"`
-	Since            time.Time         `json:"since,omitzero"` // when the current activity started
-	LastSeen         time.Time         `json:"heard,omitzero"` // when its session was last renewed
-	SessionTimeout   int32             `json:"session_timeout_ms"`
+	Type           string    `json:"member_type,omitempty"` // its protocol: classic or consumer
+	Epoch          int32     `json:"epoch"`                 // the generation, in a classic group
+	Activity       Activity  `json:"doing"`                 // what it is doing or waiting for
+	Since          time.Time `json:"since,omitzero"`        // when the current activity started
+	LastSeen       time.Time `json:"heard,omitzero"`        // when its session was last renewed
+	SessionTimeout int32     `json:"session_timeout_ms"`    // its session timeout
+	// Its rebalance timeout, usually max.poll.interval.ms.
 	RebalanceTimeout int32             `json:"rebalance_timeout_ms"`
-	Topics           []string          `json:"topics"` // subscribed topics
-	Pattern          string            `json:"pattern,omitempty"`
-	Partitions       []TopicPartitions `json:"partitions"`
-	Moving           []TopicPartitions `json:"moving,omitempty"` // partitions being revoked or waited for
-	Commits          int64             `json:"commits"`          // commit requests since activation or joining
-	FirstCommit      time.Time         `json:"first_commit,omitzero"`
-	LastCommit       time.Time         `json:"last_commit,omitzero"`
-	Polled           time.Time         `json:"polled,omitzero"` // its last join or commit
+	Topics           []string          `json:"topics"`                // subscribed topics
+	Pattern          string            `json:"pattern,omitempty"`     // the regular expression to which it subscribes
+	Partitions       []TopicPartitions `json:"partitions"`            // its assignment
+	Moving           []TopicPartitions `json:"moving,omitempty"`      // partitions being revoked or waited for
+	Commits          int64             `json:"commits"`               // commit requests since activation or joining
+	FirstCommit      time.Time         `json:"first_commit,omitzero"` // when it sent the first of those
+	LastCommit       time.Time         `json:"last_commit,omitzero"`  // when it sent the last
+	Polled           time.Time         `json:"polled,omitzero"`       // its last join or commit
 	subscription     []byte
 	assignment       []byte
 }
@@ -130,36 +130,35 @@ type MemberDescription struct {
 // TopicPartitions are partitions of a topic.
 type TopicPartitions struct {
 	Topic      string  `json:"topic"`
-	Partitions []int32 `json:"partitions"`
+	Partitions []int32 `json:"partitions"` // the partitions' numbers
 }
 
 // Pending is a member id that was issued but has not joined yet. A rebalance waits for it as for a member.
 type Pending struct {
 	Member string    `json:"member"`
-	Until  time.Time `json:"until"`
+	Until  time.Time `json:"until"` // when the id expires
 }
 
 // OffsetDescription is a committed offset.
 type OffsetDescription struct {
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"`
-	Offset    int64     `json:"offset"`
-	Committed time.Time `json:"committed,omitzero"`
+	Offset    int64     `json:"offset"`             // the committed offset; -1 if there is none
+	Committed time.Time `json:"committed,omitzero"` // when it was committed
 	Metadata  string    `json:"metadata,omitempty"`
-	// The partition's log start offset, end offset and lag. Callers fill in these and the remaining fields.
+	// Start is the partition's log start offset. Callers of [State.Describe] fill in this and the remaining fields.
 	Start *int64 `json:"start,omitempty"`
-	End   *int64 `json:"end"`
-	Lag   *int64 `json:"lag"`
+	End   *int64 `json:"end"` // its log end offset
+	Lag   *int64 `json:"lag"` // how many offsets the group has not consumed
 	// Behind is the age, in seconds, of the first record after the committed offset.
 	Behind *float64 `json:"behind_seconds"`
 	// NothingUntil is a log end offset up to which there is nothing to consume, for example because only transaction
 	// markers follow the committed offset. Without a committed offset, it means that no record has arrived since the
 	// first poll, if the log still ends there.
 	NothingUntil int64 `json:"nothing_until,omitempty"`
-	// Status is the group's progress in this partition (a health.Status), or empty if not known yet. StatusSince is
-	// set if the status is worse than moving.
+	// Status is the group's progress in this partition, or empty if not known yet. It is a health.Status.
 	Status      string    `json:"status"`
-	StatusSince time.Time `json:"status_since,omitzero"`
+	StatusSince time.Time `json:"status_since,omitzero"` // when that status began, if it is worse than moving
 }
 
 // Describe returns a snapshot of a group, or false if the group does not exist. The caller must complete the snapshot
@@ -253,10 +252,10 @@ func Assignment(b []byte) []TopicPartitions {
 // Summary is a group's entry in a list.
 type Summary struct {
 	Group   string `json:"group"`
-	State   string `json:"state"`
-	Type    string `json:"protocol_type"`
-	Members int    `json:"members"`              // -1 if unknown, as for Offsets
-	Offsets int    `json:"offsets"`              // partitions with a committed offset
+	State   string `json:"state"`                // its state, as Kafka names it
+	Type    string `json:"protocol_type"`        // the kind of its members, such as consumer or connect
+	Members int    `json:"members"`              // the number of members; -1 if unknown
+	Offsets int    `json:"offsets"`              // the number of partitions with a committed offset; -1 if unknown
 	Kind    string `json:"group_type,omitempty"` // classic or consumer
 }
 

@@ -143,8 +143,8 @@ func (s *State) Protocols(id string) (protocolType, selected string, supported [
 
 // Partition identifies a partition by topic name.
 type Partition struct {
-	Topic string
-	Index int32
+	Topic string // the topic's name
+	Index int32  // the partition's number
 }
 
 // Compare orders partitions by topic and index.

@@ -15,7 +15,7 @@ import (
 
 // Removal selects which members a command may remove. It lasts until the members have followed the command.
 type Removal struct {
-	Stalled        []string `json:"stalled,omitempty"`     // member ids
+	Stalled        []string `json:"stalled,omitempty"`     // the ids of the members that may be removed
 	DeadlineMillis int32    `json:"deadline_ms,omitempty"` // if set, any member may be removed
 }
 

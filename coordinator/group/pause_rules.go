@@ -8,10 +8,10 @@ import (
 
 // Pause is a rule that pauses a group, a topic or a partition, or exempts one from a wider pause.
 type Pause struct {
-	Topic     string    `json:"topic"`     // "" for all
-	Partition int32     `json:"partition"` // or AllPartitions
-	Since     time.Time `json:"since"`
-	Until     time.Time `json:"until,omitzero"`
+	Topic     string    `json:"topic"`             // the topic's name; empty for the whole group
+	Partition int32     `json:"partition"`         // the partition's number; -1 for all
+	Since     time.Time `json:"since"`             // when the rule was made
+	Until     time.Time `json:"until,omitzero"`    // when it ends by itself
 	Resumed   bool      `json:"resumed,omitempty"` // the rule exempts its target from an older, wider pause
 	// IsHold is set if the pause has ended, but the target has no offset yet. See pause_hold.go.
 	IsHold bool `json:"awaits_offset,omitempty"`

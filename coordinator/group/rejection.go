@@ -17,11 +17,11 @@ type Rejection struct {
 	Group  string       `json:"group"`
 	Client string       `json:"client_id"`
 	Host   string       `json:"host"`
-	Asked  string       `json:"asked"`  // what the client was trying to do
-	Error  string       `json:"error"`  // Kafka's name for the error code
-	Reason RejectReason `json:"reason"` // for metrics
-	Why    string       `json:"why"`    // human-readable explanation
-	Hint   string       `json:"way_out"`
+	Asked  string       `json:"asked"`   // what the client was trying to do
+	Error  string       `json:"error"`   // Kafka's name for the error code
+	Reason RejectReason `json:"reason"`  // its category, as in the metrics
+	Why    string       `json:"why"`     // human-readable explanation
+	Hint   string       `json:"way_out"` // how to fix it
 }
 
 // RejectReason is the category of a rejection, used as a metric label.

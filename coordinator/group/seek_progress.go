@@ -35,21 +35,22 @@ const (
 type Seek struct {
 	Target
 	TopicID []byte `json:"topic_id,omitempty"`
-	Command string `json:"command"` // its Command.ID
+	Command string `json:"command"` // the id of its command
 	From    int64  `json:"from"`    // the offset that it replaces; -1 if there is none
 	// Interrupts is set if it has replaced a guarded rewind. Its consumer may then be far beyond From.
 	Interrupts bool `json:"interrupts,omitempty"`
 
-	Phase SeekPhase `json:"phase"`
-	Since int64     `json:"since_ms"` // Unix milliseconds when it was last requested, written or fetched
-	Start Start     `json:"start,omitempty"`
+	Phase SeekPhase `json:"phase"`           // how far it has got
+	Since int64     `json:"since_ms"`        // Unix milliseconds when it was last requested, written or fetched
+	Start Start     `json:"start,omitempty"` // where its consumer began to read
 	// Deferred is a commit that was acknowledged but is not stored, because it may be stale; or 0.
 	Deferred int64 `json:"deferred,omitempty"`
-	// Held takes the place of Deferred in the control record. See encodeControl.
+	// Held takes the place of Deferred in the control record, and is never in a report. See encodeControl.
 	Held int64 `json:"held,omitempty"`
-	// Reader is the readerID of the member that has last consumed the partition, while the guard lasts.
+	// Reader is a number for the member that has last consumed the partition, while the guard against stale commits lasts.
+	// It is a readerID.
 	Reader uint32 `json:"reader,omitempty"`
-	// Settled is set once the guard has ended.
+	// Settled is set once that guard has ended.
 	Settled bool `json:"settled,omitempty"`
 
 	// The remaining fields are not replicated. Losing them in a failover only makes the guard and the report

@@ -12,10 +12,10 @@ import (
 // CommitHistory lists the commits of a group that are still in the log, downsampled if there are too many.
 type CommitHistory struct {
 	Group   string         `json:"group"`
-	Now     time.Time      `json:"now"`
-	Commits []group.Commit `json:"commits"`          // newest first
+	Now     time.Time      `json:"now"`              // when the history was read
+	Commits []group.Commit `json:"commits"`          // the commits, newest first
 	More    int            `json:"more"`             // number of older commits omitted
-	Events  []group.Event  `json:"events,omitempty"` // newest first
+	Events  []group.Event  `json:"events,omitempty"` // operators' changes and overwrites, newest first
 	// Releases are the releases of the application, the one that joined last first.
 	Releases []Release `json:"releases,omitempty"`
 
@@ -23,7 +23,7 @@ type CommitHistory struct {
 	Upstream bool `json:"offsets_upstream,omitempty"`
 	// Transactional is set if that is only because of its transactions, whose outcomes the sidecars copy.
 	Transactional bool `json:"transactional,omitempty"`
-	// MarksImports is always true. Without it, the commands of 0.8.0 distrust [group.Commit.Imported].
+	// MarksImports is always true in the sidecars' history: a commit that was found upstream is marked as imported.
 	MarksImports bool `json:"marks_imports,omitempty"`
 
 	// Earlier has each partition's last commit before the selected period, if that is known.

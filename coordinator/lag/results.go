@@ -94,13 +94,14 @@ const (
 type Stuck struct {
 	Topic      string    `json:"topic"`
 	Partition  int32     `json:"partition"`
-	Offset     int64     `json:"offset"`
-	Since      time.Time `json:"since"`
+	Offset     int64     `json:"offset"`                  // the committed offset
+	Since      time.Time `json:"since"`                   // since when it has not advanced
 	LostOwners int       `json:"lost_owners"`             // members that had the partition since then and have disappeared
 	Owner      string    `json:"owner,omitempty"`         // id of the last member that had it
 	OwnedSince time.Time `json:"owned_since,omitzero"`    // since when Owner has been stuck
-	Repeated   bool      `json:"repeated,omitempty"`      // an earlier member was stuck there for MinStallWindow
+	Repeated   bool      `json:"repeated,omitempty"`      // whether an earlier member was stuck there too
 	CommitGap  int64     `json:"commit_gap_ms,omitempty"` // how long the offset has recently taken to advance
+	// What is known about the offset; empty until the log has been read.
 	Cause      Cause     `json:"cause,omitempty"`
 	AdvancedAt time.Time `json:"advanced_at,omitzero"` // when Owner was last seen to advance any offset
 	// StoppedAt is since when Owner has advanced no offset while a record waits at this one. It is zero until that has

@@ -133,7 +133,7 @@ func (m *Machine) rejectUntilAdopted(id string, owner Owner) Decision {
 
 	p := group.Problem{
 		Cause: "the upstream cluster owns the group, and does not support group.protocol=consumer",
-		Hint:  "run 'offset-sidecar adopt --execute " + phrase.ShellQuote(id) + "', or set group.protocol=classic",
+		Hint:  "run " + phrase.NewCommand("adopt", "--execute").ForGroups(id).Inline() + ", or set group.protocol=classic",
 	}
 	if owner.Reason == DirectMembers {
 		p.Hint = "stop the consumers that connect directly; the sidecars then adopt the group"

@@ -228,7 +228,7 @@ func (m *Machine) rejectOtherType(e *entry, join intent, g *UpstreamGroup) Decis
 	problem := group.Problem{Cause: g.conflict(), Hint: "choose another group.id"}
 	if g.Type == api.ConsumerGroup {
 		problem.Hint = "stop them first, or choose another group.id; to migrate them one at a time, see " +
-			"'offset-sidecar adopt --check " + phrase.ShellQuote(e.id) + "'"
+			phrase.NewCommand("adopt", "--check", e.id).Inline()
 	}
 	return Decision{Verdict: Reject, Code: code, Reason: group.RejectGroupType, Problem: problem}
 }

@@ -48,7 +48,7 @@ type Health struct {
 // Unprotected is a group with members in the sidecars that a direct consumer could join upstream.
 type Unprotected struct {
 	Group string `json:"group"`
-	Why   string `json:"why"`
+	Why   string `json:"why"` // why it has no claim
 }
 
 // protection tracks whether a group has members but no claim. It is updated once a second.

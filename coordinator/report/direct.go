@@ -14,16 +14,14 @@ import (
 
 // Observation is the evidence for a diagnosis without sidecars.
 type Observation struct {
-	// HistorySince is the start of what was read from __consumer_offsets. NoHistory is why nothing was.
-	HistorySince time.Time `json:"history_since,omitzero"`
-	NoHistory    string    `json:"no_history,omitempty"`
-	Watched      float64   `json:"watched_seconds"`
+	HistorySince time.Time `json:"history_since,omitzero"` // the start of what was read from __consumer_offsets
+	NoHistory    string    `json:"no_history,omitempty"`   // why nothing was read from there
+	Watched      float64   `json:"watched_seconds"`        // how long the watch has lasted
 	// Failure is why the last read of a watch has failed. The result is then that of an earlier read.
 	Failure string `json:"failure,omitempty"`
 
-	// When the history last shows an offset change, and the median time between changes.
-	LastMove     time.Time `json:"last_move,omitzero"`
-	MoveInterval float64   `json:"move_interval_seconds,omitempty"`
+	LastMove     time.Time `json:"last_move,omitzero"`              // when the history last shows an offset change
+	MoveInterval float64   `json:"move_interval_seconds,omitempty"` // the median time between changes
 
 	// RecentDepartures counts the members that were seen to leave in the last six minutes.
 	RecentDepartures int `json:"recent_departures,omitempty"`

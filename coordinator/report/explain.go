@@ -15,8 +15,8 @@ import (
 
 // Explanation is the human-readable part of a [Report].
 type Explanation struct {
-	Verdict    string   `json:"verdict"` // one sentence: the worst problem, or else the group's state
-	Evidence   string   `json:"evidence"`
+	Verdict    string   `json:"verdict"`               // one sentence: the worst problem, or else the group's state
+	Evidence   string   `json:"evidence"`              // what shows that problem
 	Steps      []*Step  `json:"steps"`                 // the advice for that problem, in order
 	OtherSteps []*Step  `json:"other_steps,omitempty"` // the advice for the other problems
 	Also       []string `json:"also,omitempty"`        // their verdicts

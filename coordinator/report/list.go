@@ -16,17 +16,19 @@ import (
 
 // List is a summary of all groups.
 type List struct {
+	// When the active sidecar took over; earlier rebalances and refusals are not included.
 	ActiveSince time.Time      `json:"active_since"`
-	Groups      []GroupSummary `json:"groups"`    // sorted by name
+	Groups      []GroupSummary `json:"groups"`    // the groups, sorted by name
 	More        int            `json:"more"`      // number of groups omitted
 	Elsewhere   bool           `json:"elsewhere"` // the upstream cluster may have other groups
 
 	// Measuring is set while a group with a backlog has no status, because the active sidecar has just changed.
 	Measuring bool `json:"measuring,omitempty"`
 
-	Rebalances []group.Rebalance `json:"rebalances"`       // recent ones across all groups, newest last
+	Rebalances []group.Rebalance `json:"rebalances"`       // recent rebalances across all groups, newest last
 	Upstream   string            `json:"upstream_offsets"` // summary of the mirror's state
-	Refusals   []Refusal         `json:"refusals"`         // recent ones, newest last; includes nonexistent groups
+	// Recently rejected requests, newest last; includes nonexistent groups.
+	Refusals []Refusal `json:"refusals"`
 
 	// Observation is set if the groups were watched at a broker. They are then sorted worst first.
 	Observation *Observation `json:"observation,omitempty"`
@@ -35,20 +37,23 @@ type List struct {
 // GroupSummary is the summary of one group.
 type GroupSummary struct {
 	group.Summary
+	// The group's owner: here (the sidecars) or upstream; or the step of its migration.
 	Home          string    `json:"home"`
-	Reason        string    `json:"home_reason,omitempty"`
-	LastRebalance time.Time `json:"last_rebalance,omitzero"`
-	Lag           *int64    `json:"lag"`            // total across partitions, in records; null if unknown
-	Behind        *float64  `json:"behind_seconds"` // the largest lag of any partition, in seconds
-	Status        string    `json:"status"`         // the group's status; empty if not known yet
-	Progress      string    `json:"progress"`       // the status of its worst partition
-	StatusSince   time.Time `json:"status_since,omitzero"`
-	Refused       *Refusal  `json:"refused,omitempty"`    // the last refusal, if it needs attention
-	Unmirrored    string    `json:"unmirrored,omitempty"` // why its offsets do not reach the upstream cluster
+	Reason        string    `json:"home_reason,omitempty"`   // why the upstream owns or owned it, such as "handover"
+	LastRebalance time.Time `json:"last_rebalance,omitzero"` // when it last rebalanced
+	Lag           *int64    `json:"lag"`                     // total across partitions, in records; null if unknown
+	Behind        *float64  `json:"behind_seconds"`          // the largest lag of any partition, in seconds
+	Status        string    `json:"status"`                  // the group's status; empty if not known yet
+	Progress      string    `json:"progress"`                // the status of its worst partition
+	// When a status of partitions began that is worse than moving.
+	StatusSince time.Time `json:"status_since,omitzero"`
+	Refused     *Refusal  `json:"refused,omitempty"`    // the last refusal, if it needs attention
+	Unmirrored  string    `json:"unmirrored,omitempty"` // why its offsets do not reach the upstream cluster
 
-	Activity *health.Activity `json:"activity,omitempty"`
+	Activity *health.Activity `json:"activity,omitempty"` // the group's lag and speed over time
 
-	SidecarCluster string `json:"sidecar_cluster,omitempty"` // as in a Report
+	// At a broker, the sidecar cluster that has claimed the group.
+	SidecarCluster string `json:"sidecar_cluster,omitempty"`
 
 	pauses group.Pauses
 }

@@ -25,19 +25,20 @@ import (
 // PendingOffsets describes a group's offsets that are pending in open transactions. Other groups share its partition of
 // __consumer_offsets, so some of the Transactions may be theirs.
 type PendingOffsets struct {
-	Partitions    []group.TopicPartitions `json:"partitions"`
-	Log           int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets, or -1
-	Transactions  []Transaction           `json:"transactions"`      // all that are open there, oldest first
-	FailedLookups string                  `json:"unheard,omitempty"` // what the upstream did not return
+	Partitions []group.TopicPartitions `json:"partitions"`        // the partitions with pending offsets
+	Log        int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets, or -1
+	// All transactions that are open there, oldest first.
+	Transactions  []Transaction `json:"transactions"`
+	FailedLookups string        `json:"unheard,omitempty"` // what the upstream did not return
 }
 
 // Transaction is an open transaction, as reported by the upstream cluster.
 type Transaction struct {
-	ID          string    `json:"transactional_id"` // empty if unknown
-	Producer    int64     `json:"producer_id"`
+	ID          string    `json:"transactional_id"`       // its transactional id; empty if unknown
+	Producer    int64     `json:"producer_id"`            // its producer id
 	State       string    `json:"state"`                  // Kafka's name for it; empty if unknown
 	Since       time.Time `json:"since,omitzero"`         // its start, or the producer's last write to the partition
-	Timeout     int32     `json:"timeout_ms"`             // 0 if unknown
+	Timeout     int32     `json:"timeout_ms"`             // its timeout; 0 if unknown
 	StartOffset *int64    `json:"start_offset,omitempty"` // offset of its first record in the partition
 }
 

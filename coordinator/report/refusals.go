@@ -36,10 +36,10 @@ const (
 // Refusal records why and how often a client was rejected.
 type Refusal struct {
 	group.Rejection
-	Pod   string    `json:"pod,omitempty"` // the client's, if known
+	Pod   string    `json:"pod,omitempty"` // the client's pod, if known
 	Since time.Time `json:"since"`         // first occurrence
 	At    time.Time `json:"at"`            // last occurrence
-	Count int       `json:"count"`
+	Count int       `json:"count"`         // how often it has occurred
 }
 
 // RefusalHistory holds recent refusals. It is safe for concurrent use, because the proxy adds rejected producers.

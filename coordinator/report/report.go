@@ -23,22 +23,20 @@ const DeadState = "Dead"
 // Report is everything the active sidecar knows about a group.
 type Report struct {
 	group.Description
-	Now   time.Time `json:"now"`
-	Known bool      `json:"known"` // whether the group exists
-	// Home is the group's owner or migration step. Awaits is what the migration is waiting for.
-	Home   string `json:"home"`
-	Awaits string `json:"awaits,omitempty"`
-	Reason string `json:"home_reason,omitempty"` // why the upstream owns or owned it, such as "handover"
-	// Offsets pending in upstream transactions, and the error if the upstream could not be queried. A local group has
-	// pending offsets only if it was imported with them.
+	Now    time.Time `json:"now"`                   // when the report was made
+	Known  bool      `json:"known"`                 // whether the group exists
+	Home   string    `json:"home"`                  // the group's owner: here (the sidecars) or upstream; or the step of its migration
+	Awaits string    `json:"awaits,omitempty"`      // what its migration is waiting for
+	Reason string    `json:"home_reason,omitempty"` // why the upstream owns or owned it, such as "handover"
+	// Offsets pending in upstream transactions. A local group has them only if it was imported with them.
 	PendingOffsets *PendingOffsets `json:"unsettled,omitempty"`
-	UpstreamError  string          `json:"unheard,omitempty"`
+	UpstreamError  string          `json:"unheard,omitempty"` // why the upstream cluster could not be queried
 	// Outage has sentences that say why the sidecar that serves the report cannot use the upstream cluster, if so.
 	Outage []string `json:"-"`
 	// PendingPartitions are the partitions of a local group that Complete checks for pending offsets.
 	PendingPartitions map[string][]int32 `json:"-"`
-	// DirectMembers are the members that still bypass the sidecars, if the reason is ReasonMembers. Complete finds them
-	// among the upstream members, given the ids of those that have come through a sidecar.
+	// DirectMembers are the members that still bypass the sidecars, if the group awaits automatic adoption.
+	// [Report.Complete] finds them among the upstream members, given the ids of those that have come through a sidecar.
 	DirectMembers  []group.MemberName `json:"direct_members,omitempty"`
 	RelayedMembers []string           `json:"-"`
 	// WasRelayedBefore is set if members may also have come through a sidecar before this activation.
@@ -54,32 +52,35 @@ type Report struct {
 	// MissingTopics are the group's committed or subscribed topics that do not exist upstream or are hidden by ACLs.
 	MissingTopics []string `json:"missing_topics,omitempty"`
 
-	Refusals []Refusal `json:"refusals"` // newest last; the sidecar that serves the report adds its own
+	// Rejected requests, newest last; the sidecar that serves the report adds its own.
+	Refusals []Refusal `json:"refusals"`
 
 	Status      string    `json:"status"`                // the group's status; empty if not known yet
 	Progress    string    `json:"progress"`              // the status of its worst partition
 	StatusSince time.Time `json:"status_since,omitzero"` // when a status of partitions began that is worse than moving
 	StatusWhy   string    `json:"status_why,omitempty"`  // the reason for the status
 
+	// The offsets that have not advanced for some time, although they have lag.
 	Stuck  []lag.Stuck   `json:"stuck,omitempty"`
-	Stalls []lag.Stuck   `json:"stalls,omitempty"` // see lag.Snapshot.Stalls
+	Stalls []lag.Stuck   `json:"stalls,omitempty"` // the offsets at which current or former members have stalled
 	Events []group.Event `json:"events,omitempty"` // seeks, pauses and resumes, newest last
 
-	FailedStarts int `json:"failed_starts,omitempty"` // see lag.Snapshot.FailedStarts
+	// The most members that a partition without an offset has recently lost.
+	FailedStarts int `json:"failed_starts,omitempty"`
 
-	Activity *health.Activity `json:"activity,omitempty"`
+	Activity *health.Activity `json:"activity,omitempty"` // the group's lag and speed over time
 
-	ActiveSince time.Time         `json:"active_since"` // earlier events are not included
-	Rebalances  []group.Rebalance `json:"rebalances"`   // recent ones, newest last
-	Sidecars    string            `json:"sidecars"`     // cluster state, from the sidecar that serves the report
+	// When the active sidecar took over; earlier rebalances and refusals are not included.
+	ActiveSince time.Time         `json:"active_since"`
+	Rebalances  []group.Rebalance `json:"rebalances"` // recent rebalances, newest last
+	Sidecars    string            `json:"sidecars"`   // cluster state, from the sidecar that serves the report
 
 	Address Address `json:"-"` // for the commands in the advice
 
-	// Direct is set if the report was built from a broker's responses. SidecarCluster is then the cluster that
-	// has claimed the group, if any, and Observation is the evidence for the status.
-	Direct         bool         `json:"direct,omitempty"`
+	Direct bool `json:"direct,omitempty"` // whether the report was built from a broker's responses
+	// At a broker, the sidecar cluster that has claimed the group.
 	SidecarCluster string       `json:"sidecar_cluster,omitempty"`
-	Observation    *Observation `json:"observation,omitempty"`
+	Observation    *Observation `json:"observation,omitempty"` // at a broker, the evidence for the status
 
 	Explanation
 }

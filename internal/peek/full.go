@@ -7,23 +7,26 @@ import (
 
 // FullRecord is a whole record, for JSON. Keys and values are null, text, or base64 if their encoding says so.
 type FullRecord struct {
-	Offset        int64        `json:"offset"`
-	Time          time.Time    `json:"time,omitzero"`
-	Size          int          `json:"size"`
-	Transaction   string       `json:"transaction,omitempty"`
-	Key           *string      `json:"key"`
-	KeyEncoding   string       `json:"key_encoding,omitempty"`
+	Offset int64     `json:"offset"`        // the record's offset
+	Time   time.Time `json:"time,omitzero"` // its timestamp, unless that is invalid
+	Size   int       `json:"size"`          // uncompressed bytes of the key, headers and value
+	// Aborted or open, if only read_uncommitted consumers receive it.
+	Transaction string  `json:"transaction,omitempty"`
+	Key         *string `json:"key"`                    // its key
+	KeyEncoding string  `json:"key_encoding,omitempty"` // base64, unless the key is text
+	// The id in a schema registry that the key starts with.
 	KeySchemaID   uint32       `json:"key_schema_id,omitempty"`
-	Headers       []fullHeader `json:"headers"`
-	Value         *string      `json:"value"`
-	ValueEncoding string       `json:"value_encoding,omitempty"`
-	ValueSchemaID uint32       `json:"value_schema_id,omitempty"`
+	Headers       []fullHeader `json:"headers"`                  // its headers
+	Value         *string      `json:"value"`                    // its value
+	ValueEncoding string       `json:"value_encoding,omitempty"` // base64, unless the value is text
+	// The id in a schema registry that the value starts with.
+	ValueSchemaID uint32 `json:"value_schema_id,omitempty"`
 }
 
 type fullHeader struct {
-	Key           string  `json:"key"`
-	Value         *string `json:"value"`
-	ValueEncoding string  `json:"value_encoding,omitempty"`
+	Key           string  `json:"key"`                      // the header's name
+	Value         *string `json:"value"`                    // its value
+	ValueEncoding string  `json:"value_encoding,omitempty"` // base64, unless the value is text
 }
 
 // Full returns the whole record. It requires Query.KeepRaw.

@@ -11,6 +11,7 @@ const (
 	Failed  = 1 // the command failed
 	Usage   = 2 // invalid flag, environment variable or file; nothing was changed
 	Partial = 3 // some groups or partitions were skipped and reported
+	Trouble = 5 // --check has found something that needs attention; 4 belongs to the workers of a backfill
 )
 
 // usageError is an error in the command line or the configuration.

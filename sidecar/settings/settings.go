@@ -467,6 +467,9 @@ func parseBool(to *bool, v string) error {
 	return nil
 }
 
+// IsTrue reports whether the text of a boolean setting turns it on.
+func IsTrue(v string) bool { return slices.Contains(trueWords, strings.ToLower(v)) }
+
 // isOff reports whether v disables a feature. "0" does not, because it may be an incomplete address.
 func isOff(v string) bool {
 	v = strings.ToLower(v)

@@ -15,31 +15,31 @@ import (
 
 // Members is the response of /members: one sidecar's view of the cluster.
 type Members struct {
-	Summary   string   `json:"summary"`
-	Cluster   string   `json:"cluster"`
-	ClusterID string   `json:"cluster_id"`
-	Term      uint64   `json:"term"`
-	Members   []Member `json:"members"`
+	Summary   string   `json:"summary"`    // the cluster's health in one sentence
+	Cluster   string   `json:"cluster"`    // the cluster's name
+	ClusterID string   `json:"cluster_id"` // the cluster's id
+	Term      uint64   `json:"term"`       // the raft term
+	Members   []Member `json:"members"`    // its sidecars, voters first
 }
 
 // Member describes one sidecar. The pointer fields are null unless the active sidecar has reported them.
 type Member struct {
-	ID            string `json:"id"`
+	ID            string `json:"id"` // the sidecar's id
 	Pod           string `json:"pod,omitempty"`
-	Self          bool   `json:"self"`
-	State         string `json:"state"`
-	Role          string `json:"role"`
-	RequestedRole string `json:"wish"` // --role; empty for auto
-	Active        bool   `json:"active"`
-	Lag           *int64 `json:"lag"` // in log entries
-	InSync        *bool  `json:"in_sync"`
-	LastContactMS *int64 `json:"last_contact_ms"`
-	Zone          string `json:"zone"`
-	Machine       string `json:"machine"`
-	Version       string `json:"version"`
-	Gossip        string `json:"gossip"`
-	Peer          string `json:"peer"`
-	Upstream      string `json:"upstream"` // prefix of its upstream cluster id
+	Self          bool   `json:"self"`            // whether it is the one that was asked
+	State         string `json:"state"`           // its state in gossip, such as alive, leaving, left or failed
+	Role          string `json:"role"`            // voter, standby or forwarder; empty until it has a role
+	RequestedRole string `json:"wish"`            // --role; empty for auto
+	Active        bool   `json:"active"`          // whether it is the active sidecar
+	Lag           *int64 `json:"lag"`             // how many log entries its replica lacks
+	InSync        *bool  `json:"in_sync"`         // whether its replica is in sync
+	LastContactMS *int64 `json:"last_contact_ms"` // how long ago the active sidecar heard from it
+	Zone          string `json:"zone"`            // its zone
+	Machine       string `json:"machine"`         // the machine or Kubernetes node that it runs on
+	Version       string `json:"version"`         // its version
+	Gossip        string `json:"gossip"`          // its gossip address
+	Peer          string `json:"peer"`            // its peer address
+	Upstream      string `json:"upstream"`        // prefix of its upstream cluster id
 	// ClientACLs is true if it runs with --client-acls upstream.
 	ClientACLs bool `json:"client_acls,omitempty"`
 	// Encrypted reports whether its peer connections with the queried sidecar are encrypted. It is omitted if there
@@ -187,11 +187,10 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 		}
 	}
 
-	upstreamsAreKnown := c.localUpstream != "" && c.activeUpstream != ""
 	switch {
 	case c.active == "":
 		parts = append(parts, NoActiveSidecar)
-	case upstreamsAreKnown && c.localUpstream != c.activeUpstream:
+	case c.hasOtherUpstream():
 		parts = append(parts, "active is "+c.active+", which uses a different upstream cluster: "+
 			"group requests wait on this sidecar; check --upstream, --cluster and --join")
 	default:

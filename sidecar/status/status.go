@@ -13,54 +13,54 @@ import (
 
 // Sidecar is the response of /status.
 type Sidecar struct {
-	Summary       string             `json:"summary"`
-	Version       string             `json:"version"`
-	Cluster       string             `json:"cluster"`
+	Summary       string             `json:"summary"`         // the cluster's health in one sentence
+	Version       string             `json:"version"`         // this sidecar's version
+	Cluster       string             `json:"cluster"`         // its --cluster
 	Scope         string             `json:"scope,omitempty"` // the namespace, and a hash of the Kubernetes CA
-	ClusterID     string             `json:"cluster_id"`
-	NodeID        string             `json:"node_id"`
-	Pod           string             `json:"pod,omitempty"`
-	Role          string             `json:"role"`
-	ActiveNode    string             `json:"active_node"`
-	UptimeSeconds int64              `json:"uptime_seconds"`
-	DataDir       string             `json:"data_dir"`
-	Active        bool               `json:"active"`
-	Term          uint64             `json:"term"`
-	Draining      bool               `json:"draining"`
-	Listen        string             `json:"listen"`
-	HTTP          string             `json:"http"`
-	Admin         string             `json:"admin"`
-	Gossip        string             `json:"gossip"`
-	Peer          string             `json:"peer"`
-	Upstream      Upstream           `json:"upstream"`
-	Members       []Member           `json:"members"`
-	Settings      map[string]string  `json:"settings"`
-	Metrics       map[string]float64 `json:"metrics"`
+	ClusterID     string             `json:"cluster_id"`      // the id of its cluster; empty until it has joined one
+	NodeID        string             `json:"node_id"`         // its own id
+	Pod           string             `json:"pod,omitempty"`   // its pod's name
+	Role          string             `json:"role"`            // voter, standby or forwarder; empty until it has a role
+	ActiveNode    string             `json:"active_node"`     // the id of the active sidecar; empty if there is none
+	UptimeSeconds int64              `json:"uptime_seconds"`  // how long it has been running
+	DataDir       string             `json:"data_dir"`        // its data directory; empty if it has none
+	Active        bool               `json:"active"`          // whether it is the active sidecar
+	Term          uint64             `json:"term"`            // the raft term in which it is active
+	Draining      bool               `json:"draining"`        // whether it is shutting down
+	Listen        string             `json:"listen"`          // its address for Kafka clients
+	HTTP          string             `json:"http"`            // its address for health checks and metrics
+	Admin         string             `json:"admin"`           // its admin address
+	Gossip        string             `json:"gossip"`          // its gossip address, or off
+	Peer          string             `json:"peer"`            // its peer address, or off
+	Upstream      Upstream           `json:"upstream"`        // the upstream cluster, as it sees that
+	Members       []Member           `json:"members"`         // the sidecars of its cluster
+	Settings      map[string]string  `json:"settings"`        // its settings by name, without secrets
+	Metrics       map[string]float64 `json:"metrics"`         // the values of its metrics by name
 }
 
 // Upstream describes the upstream cluster.
 type Upstream struct {
-	Seeds     []string   `json:"seeds"`
-	ClusterID string     `json:"cluster_id"`
-	Brokers   []Broker   `json:"brokers"`
-	AskedAt   *time.Time `json:"asked_at,omitempty"`
-	Error     string     `json:"error,omitempty"`   // why requests to its brokers fail
-	Warning   string     `json:"warning,omitempty"` // an undecodable response, or a conflict over the cluster name
-	Hint      string     `json:"hint,omitempty"`    // the fix for Error, or else for Warning
-	Offsets   string     `json:"offsets"`           // state of offset import and mirroring
+	Seeds     []string   `json:"seeds"`              // the addresses in --upstream
+	ClusterID string     `json:"cluster_id"`         // its cluster id
+	Brokers   []Broker   `json:"brokers"`            // its brokers
+	AskedAt   *time.Time `json:"asked_at,omitempty"` // when those were last looked up
+	Error     string     `json:"error,omitempty"`    // why requests to its brokers fail
+	Warning   string     `json:"warning,omitempty"`  // an undecodable response, or a conflict over the cluster name
+	Hint      string     `json:"hint,omitempty"`     // the fix for Error, or else for Warning
+	Offsets   string     `json:"offsets"`            // state of offset import and mirroring
 	// OffsetsDegraded reports whether Offsets names a problem.
 	OffsetsDegraded bool `json:"offsets_degraded,omitempty"`
-	// Unprotected is a sample of the groups that have members but no claim, and UnprotectedCount is their total. Only
-	// the active sidecar sets them.
+	// Unprotected is a sample of the groups that have members but no claim. Only the active sidecar sets it.
 	Unprotected      []ownership.Unprotected `json:"unprotected"`
-	UnprotectedCount int                     `json:"unprotected_count"`
-	Listeners        map[string]string       `json:"listeners"` // by node id
+	UnprotectedCount int                     `json:"unprotected_count"` // the number of all such groups
+	// This sidecar's address for each broker, by the broker's id.
+	Listeners map[string]string `json:"listeners"`
 }
 
 // Broker is one upstream broker.
 type Broker struct {
-	ID   int32  `json:"id"`
-	Addr string `json:"addr"`
+	ID   int32  `json:"id"`   // the broker's id
+	Addr string `json:"addr"` // its advertised address
 }
 
 // WriteSidecar prints what 'offset-sidecar status' shows.

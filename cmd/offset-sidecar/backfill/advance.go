@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
@@ -65,10 +64,10 @@ func (p *plan) advance(c *subcommand.Invocation, finished rangefile.Ranges) erro
 		b.state = state
 	}
 
-	args := slices.Concat(production.AdvanceArgs(p.group, finished), b.state.ChangeFlags())
+	command := production.AdvanceCommand(p.group, finished, b.state.ChangeFlags()...)
 	if len(b.state.Claims) > 0 {
 		fmt.Fprintf(c.Stdout, "The group is claimed, so only its sidecars can move it past the finished offsets. Run this "+
-			"at one of them, or the group repeats those:\n  %s\n", production.CommandLine(args...))
+			"at one of them, or the group repeats those:\n  %s\n", c.AddNext("advance", command))
 		return nil
 	}
 
@@ -77,10 +76,11 @@ func (p *plan) advance(c *subcommand.Invocation, finished rangefile.Ranges) erro
 		Version: c.Version, Subcommands: c.Subcommands, Lookup: c.Lookup, Environ: c.Environ, Net: c.Net,
 		Signals: c.Signals, Stdout: &output, Stderr: &output,
 	}
-	if code := program.Run(append([]string{"offset-sidecar"}, args...)); code != 0 {
+	if code := program.Run(command.Args); code != 0 {
 		return fmt.Errorf("the group could not be moved past the finished offsets:\n%s\nIt repeats them, unless this succeeds:\n  %s",
-			bytes.TrimSpace(output.Bytes()), production.CommandLine(args...))
+			bytes.TrimSpace(output.Bytes()), c.AddNext("advance", command))
 	}
+	p.result.Advanced = finished.ForOutput()
 	fmt.Fprintf(c.Stdout, "Moved group %s past %v.\n", phrase.Group(p.group), finished)
 	return nil
 }

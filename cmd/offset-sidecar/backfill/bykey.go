@@ -71,7 +71,7 @@ func runByKey(c *subcommand.Invocation, r *request, file rangefile.File) error {
 	if err != nil {
 		return err
 	}
-	p.print(c.Stdout)
+	p.report(c)
 	if len(p.objections) > 0 {
 		return errors.Join(p.objections...)
 	}
@@ -165,7 +165,7 @@ func (p *plan) executeByKey(ctx context.Context, c *subcommand.Invocation) error
 	if b.isCut {
 		fmt.Fprintln(c.Stdout, firstNotice)
 	}
-	fmt.Fprint(c.Stdout, b.state.DescribeNextStep(b.spans, p.selected))
+	b.state.PrintNextStep(c, b.spans, p.selected)
 	return nil
 }
 

@@ -53,7 +53,7 @@ func Command(p *subcommand.Program) *cli.Command {
 	}
 	c := p.NewCommand("backfill [FILE] -- COMMAND…",
 		"process a group's backlog, or the records of a range file, with extra copies of an application",
-		run, flags, production.AddressFlags, tuning.Flags, subcommand.ExecuteFlag,
+		subcommand.WithResult(run), flags, production.AddressFlags, tuning.Flags, subcommand.ExecuteFlag, subcommand.OutputFlag,
 		subcommand.Flags("run", worker.SharedSettings...))
 	c.Description = "'groups range' and 'groups seek --save' write range files. Each copy of COMMAND gets the address of a\n" +
 		"private sidecar in KAFKA_BOOTSTRAP_SERVERS, and its number, from 0, in " + workerVariable + ".\n" +
@@ -79,6 +79,7 @@ type request struct {
 	options       tuning.Options
 	config        *settings.Config
 	lock          *os.File // of the ledger or, by key, of the partitions, while the request is executed
+	result        *result
 }
 
 func parseRequest(c *subcommand.Invocation) (r *request, err error) {
@@ -146,11 +147,12 @@ func (r *request) parseSource(c *subcommand.Invocation) (err error) {
 	return err
 }
 
-func run(c *subcommand.Invocation) error {
+func run(c *subcommand.Invocation, result *result) error {
 	r, err := parseRequest(c)
 	if err != nil {
 		return err
 	}
+	r.result = result
 	if r.path == "" {
 		return runByKey(c, r, rangefile.File{Group: c.String("group")})
 	}
@@ -173,14 +175,15 @@ func run(c *subcommand.Invocation) error {
 }
 
 func (p *plan) printDryRun(c *subcommand.Invocation) error {
-	p.print(c.Stdout)
+	p.report(c)
 	if b := p.backlog; b != nil {
 		if err := p.conditionFor(b).CheckStopped(b.state); err != nil {
+			p.result.WaitsFor = err.Error()
 			phrase.Fprintf(c.Stdout, "At present, %v. %s. --execute waits up to %v for that, and then reads the offsets again.\n",
 				err, b.state.HowToStop(), p.wait)
 		}
 	}
-	for _, objection := range p.objections {
+	for _, objection := range p.result.Objections {
 		fmt.Fprintf(c.Stdout, "--execute would be refused: %v.\n", objection)
 	}
 	if slices.Contains(p.command, "--execute") {
@@ -231,7 +234,7 @@ func planAndLaunch(c *subcommand.Invocation, r *request, file rangefile.File) (*
 	if err != nil {
 		return nil, err
 	}
-	p.print(c.Stdout)
+	p.report(c)
 
 	if len(p.parts) == 0 || len(p.objections) > 0 {
 		return p, errors.Join(append(p.objections, p.missing.err())...)

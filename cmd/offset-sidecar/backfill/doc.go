@@ -10,4 +10,6 @@
 // move last (advance.go).
 //
 // Package part decides whether a part is done.
+//
+// With -o json, the plan and the result are collected in result.go.
 package backfill

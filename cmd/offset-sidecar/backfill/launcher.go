@@ -90,7 +90,7 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 	defer stopWatching()
 	l.stopWatching = stopWatching
 	if err := watchProduction(watchCtx, p.config, p.group, l.strays); err != nil {
-		l.logf("Warning: only --join-timeout will stop a copy that joins production's group: %v.", err)
+		l.warn(fmt.Sprint("only --join-timeout will stop a copy that joins production's group: ", err))
 	}
 
 	if p.options.ByKey {
@@ -99,6 +99,7 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 
 	began := time.Now()
 	l.loop(ctx)
+	l.reportWork()
 	if isUnordered(l.problem) {
 		return l.problem
 	}
@@ -160,6 +161,15 @@ func (l *launcher) rangesPath() string { return filepath.Join(l.dir, "ranges.jso
 
 func (l *launcher) logf(format string, args ...any) {
 	l.output.printf(l.invocation.Stderr, format, args...)
+}
+
+// warn prints a warning, unless it has done so before.
+func (l *launcher) warn(warning string) {
+	if !l.warned[warning] {
+		l.warned[warning] = true
+		l.invocation.AddWarning(warning)
+		l.logf("Warning: %s.", warning)
+	}
 }
 
 // loop returns once no worker runs, and none is to be started.
@@ -259,10 +269,7 @@ func (l *launcher) refresh(p *process) {
 		}
 	}
 	for _, warning := range status.Warnings {
-		if !l.warned[warning] {
-			l.warned[warning] = true
-			l.logf("Warning: %s.", warning)
-		}
+		l.warn(warning)
 	}
 	if !status.Written.Equal(p.status.Written) {
 		p.heardAt = time.Now()

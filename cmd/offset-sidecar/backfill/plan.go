@@ -79,6 +79,7 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 		return nil, err
 	}
 	if len(p.remaining) == 0 {
+		r.result.Missing = p.missing.ranges.ForOutput()
 		return nil, p.missing.err()
 	}
 	p.parts = p.remaining.Slice(r.parts)
@@ -130,7 +131,7 @@ func refuseListener(host hostnet.Host, addr string) error {
 }
 
 func (p *plan) print(w io.Writer) {
-	left := p.remaining.Count()
+	left := p.result.Offsets
 	p.printExclusions(w)
 	switch {
 	case left == 0 && p.path == "":
@@ -141,7 +142,7 @@ func (p *plan) print(w io.Writer) {
 		return
 	}
 
-	workers := min(p.workers, len(p.parts))
+	workers := p.result.Workers
 	fmt.Fprintf(w, "Backfill of group %s: %s in %s, with %s.\n\n",
 		phrase.Group(p.group), offsets(left), phrase.Quantity(len(p.parts), "part"), phrase.Quantity(workers, "worker"))
 	order := orderIsGivenUp
@@ -160,7 +161,7 @@ func (p *plan) print(w io.Writer) {
 	if gone := p.missing.ranges; len(gone) > 0 {
 		fmt.Fprintf(w, "Left out, because they have expired: %v.\n", gone)
 	}
-	for _, objection := range p.overruled {
+	for _, objection := range p.result.Overruled {
 		fmt.Fprintf(w, "Overruled: %v.\n", objection)
 	}
 	fmt.Fprintf(w, cautions, order, strings.Join(settings.BootstrapEnvVars, ", "), p.options.DescribeLimit())

@@ -160,7 +160,7 @@ func refuseSeekFile(path string, file rangefile.File) error {
 		"(without sidecars, replace --live with --bootstrap BROKER:PORT):\n%s\n"+
 		"Then stop its consumers, and write the Job's file:\n  %s >backlog.json",
 		path, production.SeekCommands(file.Group, file.Ranges.Spans(), "--live", "--execute"),
-		production.CommandLine("groups", "range", file.Group, "--backlog", "--bootstrap", "BROKER:PORT"))
+		production.GroupsCommand("range", []string{file.Group}, "--backlog", "--bootstrap", "BROKER:PORT"))
 }
 
 // chooseWorkload selects the one workload, and finds its brokers in the flags or else in its sidecar.

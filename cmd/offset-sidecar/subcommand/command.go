@@ -19,6 +19,8 @@ type Invocation struct {
 	*Program
 	Args        []string
 	AfterDashes bool // whether Args followed "--"
+
+	outcome Outcome // so far; see Report
 }
 
 // CommandPath returns the program name followed by the subcommand.

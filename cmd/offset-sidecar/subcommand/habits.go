@@ -225,10 +225,6 @@ func (t *translation) suggestion() error {
 	if isFlag(t.rejected) {
 		unknown = "flag " + t.rejected
 	}
-	ours := path
-	for _, word := range t.flags {
-		ours += " " + phrase.ShellQuote(word)
-	}
-	ours = strings.TrimSpace(ours + " " + phrase.GroupArgs(t.args...))
+	ours := phrase.Command{Args: strings.Fields(path)}.With(t.flags...).ForGroups(t.args...)
 	return fmt.Errorf("unknown %s: did you mean '%s'? (see '%s --help')", unknown, ours, path)
 }

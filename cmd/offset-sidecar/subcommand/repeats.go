@@ -54,8 +54,8 @@ func (c *Invocation) warnOfReplacedValues(words []string) {
 		name := flag.Names()[0]
 		previous, isRepeated := values[name]
 		if isRepeated && previous != value && !isRepeatable(flag) {
-			warning := fmt.Sprintf("warning: --%s takes one value; using %q and ignoring %q", name, value, previous)
-			fmt.Fprintln(c.Stderr, settings.RedactError(warning, words))
+			warning := fmt.Sprintf("--%s takes one value; using %q and ignoring %q", name, value, previous)
+			c.Warnf("%s\n", settings.RedactError(warning, words))
 		}
 		values[name] = value
 	}

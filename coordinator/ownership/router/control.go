@@ -181,7 +181,7 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) err
 		return nil
 	case owner.Phase != ownership.Local:
 		return fmt.Errorf("the upstream cluster owns the group, or it is migrating; "+
-			"stop its consumers instead, or run 'offset-sidecar adopt %s' first", phrase.ShellQuote(id))
+			"stop its consumers instead, or run %s first", phrase.NewCommand("adopt").ForGroups(id).Inline())
 	case owner.Transactional():
 		return errors.New("the group commits offsets in transactions, whose outcome the sidecars do not control; " +
 			"stop its consumers instead")

@@ -24,7 +24,8 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.StringFlag{Name: "context", Usage: "`NAME` of the context in kubectl's configuration", DefaultText: "the current one"},
 		&cli.StringFlag{Name: "unfinished", Usage: "if a Job by offset fails, write its unfinished parts to the range file `FILE`"},
 	}
-	c := p.NewCommand("wait-job [NAME]", "wait for a Job from 'manifest --backfill', and print its result and the next step", run, flags)
+	c := p.NewCommand("wait-job [NAME]", "wait for a Job from 'manifest --backfill', and print its result and the next step",
+		run, flags, subcommand.OutputFlag)
 	c.Description = "It needs kubectl, and changes nothing. It can be repeated, also after the Job has ended.\n" +
 		"Exit codes: 0 the Job is complete, 1 it has failed or cannot be read, 2 invalid usage."
 	return c
@@ -36,10 +37,16 @@ type waiter struct {
 	invocation *subcommand.Invocation
 	job        *object
 	printed    map[string]bool
+	result     result
 }
 
 func run(c *subcommand.Invocation) error {
 	w := &waiter{kubectl: &kubectl{environ: c.Environ()}, invocation: c, printed: map[string]bool{}}
+	return c.Report(&w.result, false, w.wait)
+}
+
+func (w *waiter) wait() error {
+	c := w.invocation
 	if c.IsSet("context") {
 		w.flags = []string{"--context", c.String("context")}
 	}
@@ -88,6 +95,7 @@ func (w *waiter) find(ctx context.Context) error {
 			strings.Join(args, " "), phrase.Quantity(len(found), "Job"))
 	}
 	w.job = &found[0]
+	w.result.Job = w.job.Metadata.Name
 	return nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -56,9 +55,5 @@ func isOverdue(pod object) bool {
 }
 
 func (k *kubectl) commandLine(args ...string) string {
-	words := []string{"kubectl"}
-	for _, arg := range slices.Concat(k.flags, args) {
-		words = append(words, phrase.ShellQuote(arg))
-	}
-	return strings.Join(words, " ")
+	return phrase.Command{Args: slices.Concat([]string{"kubectl"}, k.flags, args)}.String()
 }

@@ -11,13 +11,26 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
+
+// result is the JSON output of 'wait-job'.
+type result struct {
+	subcommand.Outcome
+	Job        string           `json:"job"`                  // The Job's name.
+	ByKey      bool             `json:"by_key"`               // Whether its work is split by key.
+	Complete   bool             `json:"complete"`             // Whether every record was delivered and committed.
+	Failures   []string         `json:"failures"`             // Why each unfinished part has failed.
+	Unfinished []rangefile.Span `json:"unfinished,omitempty"` // The offsets that --unfinished has saved.
+}
 
 // reportResult prints the next step after a Job that has ended. It returns an error if the Job has failed.
 func (w *waiter) reportResult(ctx context.Context) error {
 	_, isByKey := w.job.workerFlag("by-key")
 	failed := w.job.condition("Failed")
+	w.result.ByKey = isByKey
+	w.result.Complete = failed == nil
 	if failed == nil {
 		fmt.Fprintf(w.invocation.Stdout, "Complete: every record of Job %s was delivered and committed.\n", w.job.Metadata.Name)
 		if isByKey {
@@ -42,13 +55,9 @@ func (w *waiter) reportResult(ctx context.Context) error {
 // deleteCommand returns the command that deletes the Job and its ranges, and waits until its pods are gone.
 func (w *waiter) deleteCommand() string {
 	job := w.job.Metadata
-	words := slices.Concat([]string{"kubectl"}, w.flags, []string{
-		"delete", "job/" + job.Name, "configmap/" + job.Labels[label], "--namespace", job.Namespace, "--cascade=foreground",
-	})
-	for i, word := range words {
-		words[i] = phrase.ShellQuote(word)
-	}
-	return strings.Join(words, " ")
+	return w.commandLine(
+		"delete", "job/"+job.Name, "configmap/"+job.Labels[label], "--namespace", job.Namespace, "--cascade=foreground",
+	)
 }
 
 // readRanges returns the file that the Job's pods have read.
@@ -68,17 +77,21 @@ func (w *waiter) printAdvance(ctx context.Context) error {
 		return err
 	}
 	brokers, _ := w.job.workerFlag("upstream")
+	var placeholders []phrase.Placeholder
 	if brokers == "" || strings.Contains(brokers, "$(") {
-		brokers = "BROKER:PORT"
+		brokers = production.BrokerPlaceholder.Name
+		placeholders = append(placeholders, production.BrokerPlaceholder)
 	}
 
-	args := append(production.AdvanceArgs(file.Group, file.Ranges.Spans()), "--bootstrap", brokers)
+	args := []string{"--bootstrap", brokers}
 	if _, needsLogin := w.job.workerFlag("upstream-config"); needsLogin {
 		args = append(args, "--command-config", "client.properties")
+		placeholders = append(placeholders, phrase.Placeholder{Name: "client.properties", Meaning: "a file with your login"})
 	}
+	command := production.AdvanceCommand(file.Group, file.Ranges.Spans(), append(args, "--execute")...)
 	fmt.Fprintf(w.invocation.Stdout, "Now move group %s past them, or it processes them again. If its sidecars are running, "+
 		"use the address of one, and add --live if it has members.\n  %s\n",
-		phrase.Group(file.Group), production.CommandLine(append(args, "--execute")...))
+		phrase.Group(file.Group), w.invocation.AddNext("advance", command.Explaining(placeholders...)))
 	return nil
 }
 
@@ -99,7 +112,11 @@ func (w *waiter) printCauses(ctx context.Context) {
 				cause = cmp.Or(w.lastWords(ctx, pod.Metadata.Name, container), cause)
 			}
 		}
-		w.printOnce(fmt.Sprintf("Part %s: %s", pod.part(), cause))
+		failure := fmt.Sprintf("Part %s: %s", pod.part(), cause)
+		if !w.printed[failure] {
+			w.result.Failures = append(w.result.Failures, failure)
+		}
+		w.printOnce(failure)
 	}
 }
 
@@ -166,6 +183,7 @@ func (w *waiter) saveUnfinished(ctx context.Context, path string) error {
 	if _, err := rangefile.Add(path, file); err != nil {
 		return fmt.Errorf("--unfinished: %w", err)
 	}
+	w.result.Unfinished = unfinished.ForOutput()
 	fmt.Fprintf(w.invocation.Stdout, "Saved the unfinished parts to %s: %v.\n", path, unfinished)
 	return nil
 }

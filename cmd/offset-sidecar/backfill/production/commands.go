@@ -6,26 +6,31 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// CommandLine returns a command with these arguments, for a shell.
-func CommandLine(args ...string) string {
-	words := []string{"offset-sidecar"}
-	for _, arg := range args {
-		words = append(words, phrase.ShellQuote(arg))
+// BrokerPlaceholder stands for an address that a suggested command needs.
+var BrokerPlaceholder = phrase.Placeholder{Name: "BROKER:PORT", Meaning: "the address of a Kafka broker"}
+
+// GroupsCommand returns a 'groups' subcommand. Its flags come last, where they are easy to edit, unless an argument
+// looks like one.
+func GroupsCommand(name string, args []string, flags ...string) phrase.Command {
+	command := phrase.NewCommand("groups", name)
+	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
+		return command.With(flags...).ForGroups(args...)
 	}
-	return strings.Join(words, " ")
+	return command.With(args...).With(flags...)
 }
 
-// AdvanceArgs returns the arguments of the command that moves a group across spans, without its flags.
-func AdvanceArgs(id string, spans rangefile.Ranges) []string {
-	args := []string{"groups", "advance", id}
+// AdvanceCommand returns the command that moves a group across spans.
+func AdvanceCommand(id string, spans rangefile.Ranges, flags ...string) phrase.Command {
+	args := []string{id}
 	for _, r := range spans {
 		args = append(args, r.Argument())
 	}
-	return args
+	return GroupsCommand("advance", args, flags...)
 }
 
 // ChangeFlags returns the flags that execute a change of the group's offsets. For a claimed group they have no address, because
@@ -44,8 +49,8 @@ func (s *State) ChangeFlags() []string {
 func SeekCommands(id string, spans rangefile.Ranges, flags ...string) string {
 	var commands []string
 	for _, r := range spans {
-		args := []string{"groups", "seek", id, "--topic", fmt.Sprintf("%s:%d", r.Topic, r.Partition), "--to", fmt.Sprint(r.Start)}
-		commands = append(commands, "  "+CommandLine(append(args, flags...)...))
+		args := []string{"--topic", fmt.Sprintf("%s:%d", r.Topic, r.Partition), "--to", fmt.Sprint(r.Start)}
+		commands = append(commands, "  "+GroupsCommand("seek", []string{id}, append(args, flags...)...).String())
 	}
 	return strings.Join(commands, " &&\n")
 }
@@ -71,11 +76,12 @@ func topicArgs(partitions []group.Partition) (values []string) {
 }
 
 func (s *State) seekToEarliest(topics []string) string {
-	args := []string{"groups", "seek", s.Group}
+	var flags []string
 	for _, topic := range topics {
-		args = append(args, "--topic", topic)
+		flags = append(flags, "--topic", topic)
 	}
-	return CommandLine(slices.Concat(args, []string{"--to", "earliest"}, s.ChangeFlags())...)
+	flags = slices.Concat(flags, []string{"--to", "earliest"}, s.ChangeFlags())
+	return GroupsCommand("seek", []string{s.Group}, flags...).String()
 }
 
 // DescribeRepair returns what restores the order after production has run beside the copies, or "" if it has read nothing.
@@ -94,19 +100,19 @@ func (s *State) DescribeRepair(spans rangefile.Ranges) string {
 		"To process those partitions again in order, " + s.seekTo(affected)
 }
 
-// DescribeNextStep returns how to let the group continue after a backfill of the selected partitions, or of all.
-func (s *State) DescribeNextStep(spans rangefile.Ranges, selected []group.Target) string {
+// PrintNextStep prints how to let the group continue after a backfill of the selected partitions, or of all.
+func (s *State) PrintNextStep(c *subcommand.Invocation, spans rangefile.Ranges, selected []group.Target) {
 	start := fmt.Sprintf("Now start the consumers of group %s again", phrase.Group(s.Group))
 	pauses := s.Pauses.WithoutHolds()
 	isPaused := func(r rangefile.Range) bool { return pauses.Has(partitionOf(r)) }
 	if len(pauses) == 0 || (len(spans) > 0 && !slices.ContainsFunc(spans, isPaused)) {
-		if s.HasMembers() {
-			return ""
+		if !s.HasMembers() {
+			fmt.Fprintf(c.Stdout, "%s.\n", start)
 		}
-		return start + ".\n"
+		return
 	}
 
-	args := []string{"groups", "resume", s.Group}
+	var args []string
 	for _, target := range selected {
 		if target.Partition == group.AllPartitions {
 			args = append(args, "--topic", target.Topic)
@@ -117,9 +123,10 @@ func (s *State) DescribeNextStep(spans rangefile.Ranges, selected []group.Target
 	if s.IsCoordinated {
 		args = append(args, s.address...)
 	}
-	resume := CommandLine(append(args, "--execute")...)
+	resume := c.AddNext("resume", GroupsCommand("resume", []string{s.Group}, append(args, "--execute")...))
 	if s.HasMembers() {
-		return "The group is still paused. Now resume it at one of its sidecars:\n  " + resume + "\n"
+		fmt.Fprintf(c.Stdout, "The group is still paused. Now resume it at one of its sidecars:\n  %s\n", resume)
+	} else {
+		fmt.Fprintf(c.Stdout, "%s. It is still paused, so then resume it at one of its sidecars:\n  %s\n", start, resume)
 	}
-	return start + ". It is still paused, so then resume it at one of its sidecars:\n  " + resume + "\n"
 }

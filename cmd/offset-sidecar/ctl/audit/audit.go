@@ -15,7 +15,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
@@ -99,7 +98,7 @@ func Record(
 		cmd := &group.Command{ID: rand.Text(), Action: action, Targets: summarize(change.Targets), Author: author}
 		if err := send(ctx, client, change.Group, cmd); err != nil {
 			if author.Reason != "" {
-				phrase.Fprintf(c.Stderr, "warning: --reason is not recorded: %v\n", err)
+				c.Warnf("--reason is not recorded: %v\n", err)
 			}
 			return
 		}

@@ -32,8 +32,8 @@ var errCheckFailed = errors.New("the group is not ready to be migrated")
 // AdoptionStatus is the result of 'adopt --check': what would happen if a group's consumers switched to the sidecars.
 type AdoptionStatus struct {
 	Group   string `json:"group"`
-	OK      bool   `json:"ok"`
-	Verdict string `json:"verdict"`
+	OK      bool   `json:"ok"`      // whether the group can be migrated
+	Verdict string `json:"verdict"` // why, and what to do
 	// Upstream is the version of the upstream cluster.
 	Upstream string `json:"upstream"`
 	// Sidecar is the version that the sidecar presents to clients, or "" if none is running.
@@ -43,9 +43,9 @@ type AdoptionStatus struct {
 	// Protocol is classic, consumer (KIP-848), share or streams, or "" if the group does not exist.
 	Protocol string `json:"protocol"`
 
-	Members     []remote.Member  `json:"members"` // members of the upstream group
-	MissingACLs []string         `json:"missing_rights"`
-	Positions   []PositionStatus `json:"positions"`
+	Members     []remote.Member  `json:"members"`        // members of the upstream group
+	MissingACLs []string         `json:"missing_rights"` // the permissions that the sidecars lack
+	Positions   []PositionStatus `json:"positions"`      // the committed offsets on both sides
 
 	ProtocolDisabled bool   `json:"-"` // --group-protocols excludes its protocol
 	NotFound         bool   `json:"-"` // neither the upstream cluster nor the sidecars know the group
@@ -63,8 +63,8 @@ type AdoptionStatus struct {
 type PositionStatus struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Upstream  *int64 `json:"upstream"`
-	Sidecar   *int64 `json:"sidecar"`
+	Upstream  *int64 `json:"upstream"` // the committed offset in the upstream cluster
+	Sidecar   *int64 `json:"sidecar"`  // the committed offset in the sidecars
 }
 
 // AdoptFlag is the --check flag of 'adopt'.
@@ -78,7 +78,7 @@ func AdoptCheck(c *subcommand.Invocation) error {
 	group := c.String("check")
 	if c.Bool("execute") || len(c.Args) > 0 {
 		return exit.UsageError(fmt.Errorf("--check cannot be combined with --execute or other groups; "+
-			"to migrate the group, run 'offset-sidecar adopt --execute %s'", phrase.GroupArgs(group)))
+			"to migrate the group, run %s", adoptCommand(group)))
 	}
 	output, err := subcommand.OutputFormat(c, "table", "json")
 	if err != nil {
@@ -301,8 +301,7 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 			protocol = ", each with group.protocol=classic"
 		}
 		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time "+
-			"while the group keeps running%s; then run 'offset-sidecar adopt --execute %s'",
-			members, protocol, phrase.GroupArgs(s.Group))
+			"while the group keeps running%s; then run %s", members, protocol, adoptCommand(s.Group))
 	case len(s.Members) > 0 && mode == ownership.MirrorOffsets:
 		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time while the group keeps running; "+
 			"the sidecars adopt it once all have", members)
@@ -359,9 +358,12 @@ func (s *AdoptionStatus) countOffsets() (upstream, local, differing int) {
 
 // importHint suggests the command that imports the group's upstream offsets.
 func (s *AdoptionStatus) importHint() string {
-	return fmt.Sprintf("to import the upstream offsets, "+
-		"run 'offset-sidecar groups import --from %s --group %s --execute'",
-		s.upstreamAddrs, phrase.ShellQuote(s.Group))
+	command := phrase.NewCommand("groups", "import", "--from", s.upstreamAddrs, "--group", s.Group, "--execute")
+	return "to import the upstream offsets, run " + command.Inline()
+}
+
+func adoptCommand(id string) string {
+	return phrase.NewCommand("adopt", "--execute").ForGroups(id).Inline()
 }
 
 func (s *AdoptionStatus) write(w io.Writer) error {

@@ -149,8 +149,8 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context, listed kadm.ListedGro
 		}
 	}
 	if len(used) > 0 {
-		d.warn("groups", "connect those consumers to sidecars; 'offset-sidecar adopt --check "+
-			phrase.ShellQuote(used[0])+"' shows how",
+		d.warn("groups", "connect those consumers to sidecars; "+
+			phrase.NewCommand("adopt", "--check", used[0]).Inline()+" shows how",
 			"the sidecars cannot own groups that have consumers connected directly to the upstream cluster: %s",
 			phrase.ShortList(used, " and "))
 	} else if len(claimants) == 0 {

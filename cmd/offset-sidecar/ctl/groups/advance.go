@@ -6,7 +6,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -16,14 +15,14 @@ import (
 func advanceCommand(p *subcommand.Program) *cli.Command {
 	cmd := p.NewCommand("advance GROUP TOPIC:PARTITION:FIRST-LAST…",
 		"move a stopped group past the offsets that a backfill by key has finished (dry run without --execute)",
-		groupsAdvance, addressFlags(), audit.Flags(), liveFlags())
+		subcommand.WithResult(groupsAdvance), changeFlags(), liveFlags())
 	cmd.Description = "'wait-job' and 'backfill' print this command. It moves the group only if that is still at the first\n" +
 		"offset of every range, and has no members. With --live, members are accepted if those partitions are paused."
 	return cmd
 }
 
 // groupsAdvance implements 'groups advance'.
-func groupsAdvance(c *subcommand.Invocation) error {
+func groupsAdvance(c *subcommand.Invocation, result *resetResult) error {
 	spans, err := parseSpans(c)
 	if err != nil {
 		return err
@@ -45,10 +44,10 @@ func groupsAdvance(c *subcommand.Invocation) error {
 		}
 		return wanted, nil
 	}
-	if err := resetGroup(c, c.Args[0], fromBackfill, positions); err != nil || !c.Bool("execute") {
+	if err := resetGroup(c, c.Args[0], fromBackfill, result, positions); err != nil || !c.Bool("execute") {
 		return err
 	}
-	fmt.Fprint(c.Stdout, state.DescribeNextStep(spans, targetsToResume(state, spans)))
+	state.PrintNextStep(c, spans, targetsToResume(state, spans))
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -71,7 +72,8 @@ func (s *savedSkips) warnOfBadRecord() (hasMore bool) {
 		return false
 	}
 	bad := rangefile.Range{Topic: s.added[0].Topic, Partition: s.added[0].Partition, Start: last, Stop: last + 1}
-	phrase.Fprintf(c.Stdout, "If offset %d of %s is a bad record, give the backfill --leave-out %s.\n", last, name, bad.Argument())
+	phrase.Fprintf(c.Stdout, "If offset %d of %s is a bad record, give the backfill --leave-out %s.\n",
+		last, name, phrase.ShellQuote(bad.Argument()))
 	return true
 }
 
@@ -79,30 +81,37 @@ func (s *savedSkips) warnOfBadRecord() (hasMore bool) {
 func printBackfillCommand(
 	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, out io.Writer, path string,
 ) {
-	phrase.Fprintf(out, "To plan their backfill, with the COMMAND that starts the application (%s):\n"+
-		"  offset-sidecar backfill %s %s --workers 4 -- COMMAND\n",
-		seeBackfillHelp, phrase.ShellQuote(path), upstreamFlags(ctx, c, client))
+	command := phrase.NewCommand("backfill", path)
+	if flags := upstreamFlags(ctx, c, client); flags != nil {
+		command = command.With(flags...)
+	} else {
+		command = command.WithPlaceholder("--upstream", production.BrokerPlaceholder)
+	}
+	application := phrase.Placeholder{Name: "COMMAND", Meaning: "the command that starts the application"}
+	command = command.With("--workers", "4").WithPlaceholder("--", application)
+
+	phrase.Fprintf(out, "To plan their backfill, with the COMMAND that starts the application (%s):\n  %s\n",
+		seeBackfillHelp, c.AddNext("backfill", command))
 }
 
-// upstreamFlags returns the flags with which a worker reaches the brokers, or a placeholder if they are unknown.
-func upstreamFlags(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client) string {
-	const unknown = "--upstream BROKER:PORT"
+// upstreamFlags returns the flags with which a worker reaches the brokers, or nil if they are unknown.
+func upstreamFlags(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client) []string {
 	connected, err := client.Identify(ctx, sidecars.GroupOf(c))
 	if err != nil {
-		return unknown
+		return nil
 	}
 
 	if connected.Kind == sidecars.Broker && c.IsSet("bootstrap") {
-		flags := "--upstream " + phrase.ShellQuote(c.String("bootstrap"))
+		flags := []string{"--upstream", c.String("bootstrap")}
 		if c.IsSet("command-config") {
-			flags += " --upstream-config " + phrase.ShellQuote(c.String("command-config"))
+			flags = append(flags, "--upstream-config", c.String("command-config"))
 		}
 		return flags
 	}
 
 	seeds := client.UpstreamSeeds(connected)
 	if len(seeds) == 0 {
-		return unknown
+		return nil
 	}
-	return "--upstream " + phrase.ShellQuote(strings.Join(seeds, ","))
+	return []string{"--upstream", strings.Join(seeds, ",")}
 }

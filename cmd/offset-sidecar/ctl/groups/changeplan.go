@@ -9,7 +9,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"golang.org/x/text/unicode/norm"
 )
@@ -24,6 +23,8 @@ type changePlan struct {
 	recommits []position
 	// newGroups has the groups that would be created, in order.
 	newGroups []string
+	// lookalikes has the other new groups, whose names look like those of existing ones.
+	lookalikes []string
 }
 
 // planChanges returns what it takes to reach the wanted positions. Like Kafka, it refuses to change a group that has
@@ -53,8 +54,9 @@ func planChanges(
 
 		if current.isNew() {
 			if lookalike := byFoldedName[foldName(name)]; lookalike != "" {
-				phrase.Fprintf(c.Stderr, "warning: new group %s differs from existing group %s "+
+				c.Warnf("new group %s differs from existing group %s "+
 					"only in case or Unicode form\n", name, lookalike)
+				plan.lookalikes = append(plan.lookalikes, name)
 			} else {
 				plan.newGroups = append(plan.newGroups, name)
 			}
@@ -63,7 +65,7 @@ func planChanges(
 		hasChanges := plan.addGroup(groups[name], current, skips)
 		if hasChanges && current.hasMembers() {
 			hint := liveHint(ctx, c, client, groups[name][0])
-			skips.add(phrase.Group(name), inUseError(ctx, c, client, name, current.members, hint))
+			skips.addGroup(name, inUseError(ctx, c, client, name, current.members, hint))
 		}
 		return nil
 	})

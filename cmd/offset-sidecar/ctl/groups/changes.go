@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
-	"text/tabwriter"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
@@ -41,14 +39,19 @@ type reset struct {
 	invocation *subcommand.Invocation
 	client     *sidecars.Client
 	from       origin
-	// skips has the failures so far, which end up in the subcommand's error.
+	result     *resetResult
+	// skips is the result's list of failures, which also end up in the subcommand's error.
 	skips *skipped
+}
+
+func newReset(c *subcommand.Invocation, client *sidecars.Client, from origin, result *resetResult) *reset {
+	return &reset{invocation: c, client: client, from: from, result: result, skips: &result.Skipped}
 }
 
 // resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
 // because members can still commit until then.
 func resetGroup(
-	c *subcommand.Invocation, group string, from origin,
+	c *subcommand.Invocation, group string, from origin, result *resetResult,
 	find func(context.Context, *sidecars.Client, *skipped) ([]position, error),
 ) error {
 	use := sidecars.AdminIfNamed
@@ -65,7 +68,7 @@ func resetGroup(
 		return err
 	}
 
-	r := &reset{invocation: c, client: client, from: from, skips: new(skipped)}
+	r := newReset(c, client, from, result)
 	wanted, err := find(ctx, client, r.skips)
 	if err != nil {
 		return err
@@ -97,12 +100,15 @@ func (r *reset) applyStopped(ctx context.Context, wanted []position) (succeeded 
 	if err != nil {
 		return false, err
 	}
+	r.result.set(rowsOf(plan.changes, stateBefore(c)))
+	r.result.AlreadyCorrect = plan.alreadyCorrect
+	r.result.NewGroups = slices.Concat(plan.newGroups, plan.lookalikes)
 	printNewGroups(ctx, c, r.client.Kafka, plan.newGroups)
 
 	// A seek that is refused skips nothing.
 	isRefused := len(plan.unblocked()) == 0 && len(*r.skips) > 0
 	if !isRefused {
-		saved, err := saveSkips(ctx, c, r.client.Kafka, plan.unblocked())
+		saved, err := r.saveSkips(ctx, plan.unblocked())
 		if err != nil {
 			return false, err
 		}
@@ -138,7 +144,7 @@ func (r *reset) executePlan(ctx context.Context, plan *changePlan, wanted []posi
 	done, err = commit(ctx, r.client.Kafka, changes, byGroup(wanted), r.skips, c.Progress("groups committed"))
 	r.record(ctx, done)
 
-	writeChanges(c.Stdout, done)
+	writeRows(c.Stdout, r.result.set(rowsOf(done, rowChanged)), "")
 	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
 		phrase.Quantity(len(done), "offset"), plan.alreadyCorrect)
 	printUndo(ctx, c, r.client, done, plan.newGroups, before)
@@ -165,7 +171,7 @@ func (r *reset) record(ctx context.Context, done []change) {
 // printPlan prints what would change. That includes the blocked changes, for which the user may stop the consumers.
 func (r *reset) printPlan(ctx context.Context, plan *changePlan) {
 	c := r.invocation
-	writeChanges(c.Stdout, plan.changes)
+	writeRows(c.Stdout, rowsOf(plan.changes, stateBefore(c)), "")
 	previewSkipped(ctx, c, r.client.Kafka, plan.changes)
 	printSaveHint(c, r.from, plan.changes)
 
@@ -176,21 +182,6 @@ func (r *reset) printPlan(ctx context.Context, plan *changePlan) {
 	}
 	phrase.Fprintf(c.Stdout, "%s, %d already correct. %s\n",
 		summary, plan.alreadyCorrect, subcommand.DryRunNotice(unblocked > 0))
-}
-
-func writeChanges(w io.Writer, changes []change) {
-	if len(changes) == 0 {
-		return
-	}
-
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "GROUP\tTOPIC\tPARTITION\tFROM\tTO")
-	for _, c := range changes {
-		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n",
-			phrase.Group(c.Group), c.Topic, c.Partition, offsetText(c.oldOffset), offsetText(c.Offset))
-	}
-	_ = t.Flush()
-	fmt.Fprintln(w)
 }
 
 // offsetText formats an offset for a table, with "-" for a negative one.

@@ -12,7 +12,7 @@ import (
 )
 
 // groupsClone implements 'groups clone'.
-func groupsClone(c *subcommand.Invocation) error {
+func groupsClone(c *subcommand.Invocation, result *resetResult) error {
 	if len(c.Args) != 2 || c.Args[0] == c.Args[1] {
 		return c.UsageError("expected two different groups, FROM and TO")
 	}
@@ -34,7 +34,7 @@ func groupsClone(c *subcommand.Invocation) error {
 		}
 		return wanted, reportLeftovers(ctx, c, client.Kafka, destination, committed, skips)
 	}
-	return resetGroup(c, destination, fromGroup, positions)
+	return resetGroup(c, destination, fromGroup, result, positions)
 }
 
 // reportLeftovers adds to skips the partitions in which a clone would keep an offset that its source does not have.
@@ -46,7 +46,7 @@ func reportLeftovers(
 	for _, p := range positionsOf(destination, existing) {
 		if offsetIn(cloned, p.Topic, p.Partition) == noOffset {
 			skips.addPartition(p, "keeps its own offset, because the source has none; for an exact copy, "+
-				"first run 'offset-sidecar groups delete%s %s'", remote.ExecuteFlags(c), phrase.GroupArgs(destination))
+				"first run %s", changingCommand(c, "delete", destination).Inline())
 		}
 	}
 	return err

@@ -29,7 +29,8 @@ func inspectCommands(p *subcommand.Program) []*cli.Command {
 			"list groups and their states",
 			groupsList, topicFlags("list only the groups with an offset or an assignment in", "all groups"),
 			observeFlag("at a broker, watch the groups for `TIME`, then show their statuses, worst first; "+
-				"2m is enough for every status", "no statuses"),
+				"2m is enough for every status", "2m with --check, otherwise no statuses"),
+			checkFlag("a group's"),
 			subcommand.ViewFlags(), remote.BootstrapFlag)),
 		p.NewCommand("describe GROUP",
 			"show a group's members, partitions, offsets and lag",
@@ -40,7 +41,8 @@ func inspectCommands(p *subcommand.Program) []*cli.Command {
 				Name: "verbose", Aliases: []string{"v"}, Usage: "show all problems, the members and recent events",
 			}},
 			observeFlag("at a broker, watch the group for up to `TIME`, until its status is clear",
-				"2m if Kafka's history is unavailable")),
+				"2m if Kafka's history is unavailable"),
+			checkFlag("a problem keeps the group from consuming, or its")),
 		p.NewCommand("history GROUP",
 			"show a group's commit history, newest first",
 			groupsHistory, limitFlags(), historyPeriodFlags(), eventsFlag, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
@@ -56,14 +58,15 @@ func changeCommands(p *subcommand.Program) []*cli.Command {
 	return []*cli.Command{
 		withPartialSuccessHelp(p.NewCommand("undo GROUP",
 			"restore a group's offsets as of an earlier time (dry run without --execute)",
-			groupsUndo, limitFlags(), to("`TIME` to restore: "+phrase.TimeHelp),
-			sourceFlag, addressFlags(), audit.Flags(), liveFlags())),
+			subcommand.WithResult(groupsUndo), limitFlags(), to("`TIME` to restore: "+phrase.TimeHelp),
+			sourceFlag, changeFlags(), liveFlags())),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP",
 			"reset a group's offsets in each --topic, or in --all-topics (dry run without --execute)",
-			groupsSeek, topicFlags("reset", ""), to("target: an `OFFSET`, earliest (or start), latest (or end), "+
+			subcommand.WithResult(groupsSeek), topicFlags("reset", ""),
+			to("target: an `OFFSET`, earliest (or start), latest (or end), "+
 				"+N or -N from the current offset, "+
 				"or the first record at or after a time: "+phrase.TimeHelp),
-			saveFlag, addressFlags(), audit.Flags(), liveFlags())),
+			saveFlag, changeFlags(), liveFlags())),
 		advanceCommand(p),
 		p.NewCommand("pause GROUP",
 			"stop a running group from consuming all or some partitions (dry run without --execute)",
@@ -73,10 +76,10 @@ func changeCommands(p *subcommand.Program) []*cli.Command {
 			groupsPause(group.ResumeAction), pauseFlags()),
 		withPartialSuccessHelp(p.NewCommand("clone FROM TO",
 			"copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
-			groupsClone, addressFlags(), audit.Flags(), waitFlag)),
+			subcommand.WithResult(groupsClone), changeFlags(), waitFlag)),
 		p.NewCommand("delete GROUP",
 			"delete a group and its offsets (dry run without --execute)",
-			groupsDelete, addressFlags(), audit.Flags(), waitFlag),
+			subcommand.WithResult(groupsDelete), changeFlags(), waitFlag),
 	}
 }
 
@@ -118,9 +121,14 @@ func transferCommands(p *subcommand.Program) []*cli.Command {
 			groupsExport, []cli.Flag{patterns, file, format}, addressFlags())),
 		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
 			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
-			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat, trustOffsets},
-			addressFlags(), audit.Flags(), liveFlags())),
+			subcommand.WithResult(groupsImport), []cli.Flag{patterns, from, fromConfig, inputFormat, trustOffsets},
+			changeFlags(), liveFlags())),
 	}
+}
+
+// changeFlags returns the flags that every subcommand has that changes a group.
+func changeFlags() []cli.Flag {
+	return slices.Concat(addressFlags(), audit.Flags(), subcommand.OutputFlag)
 }
 
 // withPartialSuccessHelp adds a description of partial success to a subcommand's help.

@@ -14,7 +14,7 @@ import (
 )
 
 // groupsDelete implements 'groups delete'.
-func groupsDelete(c *subcommand.Invocation) error {
+func groupsDelete(c *subcommand.Invocation, result *resetResult) error {
 	name, err := groupArg(c)
 	if err != nil {
 		return err
@@ -33,7 +33,7 @@ func groupsDelete(c *subcommand.Invocation) error {
 		return err
 	}
 
-	writeChanges(c.Stdout, changes)
+	writeRows(c.Stdout, result.set(rowsOf(changes, stateBefore(c))), "")
 	if !c.Bool("execute") {
 		phrase.Fprintf(c.Stdout, "Group %s and its %s would be deleted. %s\n",
 			phrase.Group(name), phrase.Quantity(len(changes), "offset"), subcommand.DryRunNotice(true))
@@ -44,15 +44,15 @@ func groupsDelete(c *subcommand.Invocation) error {
 	if err := deleteAndVerify(ctx, client.Kafka, name); err != nil {
 		return err
 	}
+	result.set(rowsOf(changes, rowChanged))
 	audit.Record(ctx, c, client, group.DeleteAction, audit.Change{Group: name})
 	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
 
-	var skips skipped
 	if err := awaitDeletionMirrored(ctx, client, name); err != nil {
-		skips.addUnmirrored(name, err)
+		result.Skipped.addUnmirrored(name, err)
 	}
 	printUndoOfDeletion(ctx, c, client, changes, before)
-	return skips.partialFailure()
+	return result.Skipped.partialFailure()
 }
 
 // printUndoOfDeletion prints how to bring back the offsets that were deleted after the given time.
@@ -66,9 +66,9 @@ func printUndoOfDeletion(
 	if undoRestores(ctx, c, client, changes, before) {
 		phrase.Fprintf(c.Stdout, "To undo, run '%s' within a day.\n"+
 			"Once the history is thinned or compacted, only the table above has the exact values.\n",
-			undoCommand(c, &historyQuery{group: changes[0].Group}, before))
+			c.AddUndo(undoCommand(c, &historyQuery{group: changes[0].Group}, before)))
 	} else {
-		phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, changes))
+		phrase.Fprintf(c.Stdout, "To undo: %s\n", c.AddUndo(restoreCommand(c, changes)))
 	}
 }
 

@@ -19,6 +19,10 @@ import (
 
 // groupsDescribe implements 'groups describe'.
 func groupsDescribe(c *subcommand.Invocation) error {
+	if _, err := groupArg(c); err != nil {
+		return err
+	}
+
 	var r report.Report
 	table := func(w io.Writer) error {
 		r.SetStatus()
@@ -26,10 +30,9 @@ func groupsDescribe(c *subcommand.Invocation) error {
 	}
 	rows := func(w *csv.Writer) { writeOffsetsCSV(w, &r) }
 
-	err := showGroup(c, describeFromBroker, &r, table, rows)
+	err := remote.Show(c, reportFetcher(c, api.GroupView, describeFromBroker), &r, table, rows)
 	if errors.As(err, new(remote.NoGroupError)) {
-		return fmt.Errorf("%w\nIf it was deleted, look for its commits with: offset-sidecar groups history%s %s",
-			err, remote.RepeatAddress(c), phrase.GroupArgs(c.Args[0]))
+		return fmt.Errorf("%w\nIf it was deleted, look for its commits with: %s", err, readingCommand(c, "history", c.Args[0]))
 	}
 	return err
 }
@@ -38,7 +41,7 @@ func writeOffsetsCSV(w *csv.Writer, r *report.Report) {
 	_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
 	for _, o := range r.Offsets {
 		partition := strconv.Itoa(int(o.Partition))
-		_ = w.Write([]string{r.Group, o.Topic, partition, csvInt(&o.Offset), csvInt(o.End), csvInt(o.Lag), o.Status})
+		phrase.WriteCSV(w, r.Group, o.Topic, partition, csvInt(&o.Offset), csvInt(o.End), csvInt(o.Lag), o.Status)
 	}
 }
 
@@ -52,6 +55,9 @@ func csvInt(n *int64) string {
 
 // groupsExplain implements 'groups explain'.
 func groupsExplain(c *subcommand.Invocation) error {
+	if _, err := groupArg(c); err != nil {
+		return err
+	}
 	watching, err := newWatch(c, observe.DefaultLimit)
 	if err != nil {
 		return err
@@ -66,17 +72,7 @@ func groupsExplain(c *subcommand.Invocation) error {
 		}
 		return nil
 	}
-	err = showGroup(c, watching.explain, &r, text, nil)
+	assess := func() remote.Assessment { return assessGroup(&r) }
+	err = remote.ShowChecked(c, reportFetcher(c, api.GroupView, watching.explain), &r, text, nil, assess)
 	return cmp.Or(err, watching.err())
-}
-
-// showGroup decodes the report on the GROUP argument, and prints it in the format that the user has chosen.
-func showGroup(
-	c *subcommand.Invocation, fallback brokerReport,
-	into *report.Report, table func(io.Writer) error, rows func(*csv.Writer),
-) error {
-	if _, err := groupArg(c); err != nil {
-		return err
-	}
-	return remote.Show(c, reportFetcher(c, api.GroupView, fallback), into, table, rows)
 }

@@ -4,13 +4,14 @@
 // [remote.Kafka] if ordinary Kafka requests are enough for it, and otherwise a [sidecars.Client].
 //
 // The subcommands share how they find groups (find.go, patterns.go) and topics (selection.go, topics.go), and how they
-// write files (outputfile.go). If one group or partition fails, it is reported and the others are still processed
-// (skipped.go).
+// write files (outputfile.go) and suggest commands (suggest.go). If one group or partition fails, it is reported and the
+// others are still processed (skipped.go). Those that change something collect their JSON output in result.go.
 //
 // # Inspecting groups
 //
 // List (list.go, listtable.go), describe and explain (describe.go) show the sidecars' reports. At a broker, they build
-// one from Kafka requests (brokerreport.go), to which package observe can add a status (watch.go).
+// one from Kafka requests (brokerreport.go), to which package observe can add a status (watch.go). With
+// --check, list and explain fail for a status that means trouble (check.go).
 //
 // History (history.go) merges the sidecars' commits with Kafka's (historyread.go, kafkahistory.go). It lists operators'
 // changes (historyevents.go), and points out the last likely mistake (historyhint.go).

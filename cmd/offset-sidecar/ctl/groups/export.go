@@ -218,7 +218,7 @@ func fetchPositions(
 
 	for i, id := range ids {
 		if errs[i] != nil {
-			skips.add(phrase.Group(id), errs[i])
+			skips.addGroup(id, errs[i])
 		}
 		all = append(all, positionsOf(id, committed[i])...)
 	}

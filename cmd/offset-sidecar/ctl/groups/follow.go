@@ -203,8 +203,7 @@ func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 		case !exists:
 			p.fail("the sidecars no longer have the seek; check the group's offsets, and repeat the command")
 		case reported.Command != s.cmd.ID:
-			p.fail("a newer seek has replaced this one; see 'offset-sidecar groups describe " +
-				phrase.GroupArgs(s.group) + "'")
+			p.fail("a newer seek has replaced this one; " + seeCommand("describe", s.group))
 		default:
 			taken := p.advance(reported, s.owners[p.id()])
 			for _, step := range taken {
@@ -296,8 +295,7 @@ func (s *liveSeek) stopWaiting(ctx context.Context) {
 	isInterrupted := ctx.Err() != nil
 	for _, p := range s.pending() {
 		if isInterrupted {
-			p.fail("interrupted, which does not cancel the seek; see 'offset-sidecar groups describe " +
-				phrase.GroupArgs(s.group) + "'")
+			p.fail("interrupted, which does not cancel the seek; " + seeCommand("describe", s.group))
 			continue
 		}
 
@@ -314,7 +312,7 @@ func (s *liveSeek) stopWaiting(ctx context.Context) {
 func (s *liveSeek) collectOutcomes(skips *skipped) (anySucceeded bool) {
 	hasLostAll := s.members.hasLostAll()
 	if hasLostAll {
-		skips.add(phrase.Group(s.group), s.members.lostAllError())
+		skips.addGroup(s.group, s.members.lostAllError())
 	}
 
 	for _, p := range s.partitions {

@@ -41,12 +41,11 @@ func (p *progress) warnAboutFramework(d *group.Description, action group.Action)
 	}
 	hasOwnAssignor := d.Type != group.ConsumerType && d.Protocol != ""
 
-	stderr := p.invocation.Stderr
 	switch {
 	case warning != "":
-		phrase.Fprintf(stderr, "warning: %s is a %s group: %s\n", phrase.Group(p.group), framework.Name, warning)
+		p.invocation.Warnf("%s is a %s group: %s\n", phrase.Group(p.group), framework.Name, warning)
 	case hasOwnAssignor && !quirks.IsTestedAssignor(d.Protocol):
-		phrase.Fprintf(stderr, "warning: a %s is untested with the assignor %q, and can stop consumers that check "+
+		p.invocation.Warnf("a %s is untested with the assignor %q, and can stop consumers that check "+
 			"their assignment; try it on a test group first\n", action, d.Protocol)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // sourcedHistory is the output of 'groups history'.
 type sourcedHistory struct {
 	lag.CommitHistory
-	Source string `json:"source"`
+	Source string `json:"source"` // whose history it is: sidecars, kafka or both
 }
 
 // groupsHistory implements 'groups history'.
@@ -85,7 +85,7 @@ func writeHistoryCSV(w *csv.Writer, history *lag.CommitHistory) {
 	for _, commit := range history.Commits {
 		committed := commit.At.Format(time.RFC3339Nano)
 		partition := strconv.Itoa(int(commit.Partition))
-		_ = w.Write([]string{history.Group, committed, commit.Topic, partition, csvInt(&commit.Offset)})
+		phrase.WriteCSV(w, history.Group, committed, commit.Topic, partition, csvInt(&commit.Offset))
 	}
 }
 
@@ -97,7 +97,7 @@ func warnOfUnmatchedTopics(c *subcommand.Invocation, topics selection, commits [
 	}
 
 	for _, t := range topics.unmatched(partitions) {
-		warning := "no commits match" + topicArgs(t)
+		warning := "no commits match " + topicText(t)
 		if hint := partitionHint(t.Topic); hint != "" {
 			warning += "; " + hint
 		}

@@ -2,6 +2,7 @@ package groups
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
@@ -36,9 +37,9 @@ func printLastMistake(c *subcommand.Invocation, q *historyQuery, changes []lag.C
 
 	before := first.At.Add(-time.Millisecond).Local()
 	if safe := safeToUndo(c, *q, mistake, before); len(safe) > 0 {
-		flags := topicArgs(safe...) + remote.RepeatFlags(c, "source") + remote.RepeatAddress(c)
-		phrase.Fprintf(c.Stderr, "If that was a mistake, preview an undo, which replays everything since:\n"+
-			"  offset-sidecar groups undo --to %s%s %s\n", phrase.TimeArg(before), flags, phrase.GroupArgs(q.group))
+		flags := slices.Concat([]string{"--to", phrase.TimeArg(before)}, topicArgs(safe...), remote.SetFlags(c, "source"))
+		phrase.Fprintf(c.Stderr, "If that was a mistake, preview an undo, which replays everything since:\n  %s\n",
+			readingCommand(c, "undo", q.group, flags...))
 	}
 }
 

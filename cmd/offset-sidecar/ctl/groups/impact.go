@@ -9,9 +9,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// printImpact names every member that stops reading when a command rebalances a group and withholds some partitions.
-func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
-	var affected []group.MemberName
+// printImpact names and returns every member that stops reading when a command rebalances a group and withholds some
+// partitions.
+func printImpact(out io.Writer, d *group.Description, withheld []group.Target) (affected []group.MemberName) {
 	hasEager := false
 	covered := coverageOf(withheld)
 	for i := range d.Members {
@@ -35,6 +35,7 @@ func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
 	if hasEager || keepsAnyPartition(d, covered) {
 		phrase.Fprintf(out, "%s\n", rebalanceEffect(d, hasEager))
 	}
+	return affected
 }
 
 // keepsAnyPartition reports whether a member of a group has a partition that is not withheld.

@@ -18,7 +18,7 @@ import (
 )
 
 // groupsImport implements 'groups import'. If any part of the file is ambiguous, nothing is changed.
-func groupsImport(c *subcommand.Invocation) error {
+func groupsImport(c *subcommand.Invocation, result *resetResult) error {
 	isFromFile := len(c.Args) == 1 && c.String("from") == ""
 	isFromCluster := len(c.Args) == 0 && c.String("from") != ""
 	if !isFromFile && !isFromCluster {
@@ -32,14 +32,14 @@ func groupsImport(c *subcommand.Invocation) error {
 	}
 
 	if isFromCluster {
-		return importCluster(c)
+		return importCluster(c, result)
 	}
-	return importFile(c)
+	return importFile(c, result)
 }
 
-func importFile(c *subcommand.Invocation) error {
-	var skips skipped
-	wanted, err := readImportFile(c, &skips)
+func importFile(c *subcommand.Invocation, result *resetResult) error {
+	skips := &result.Skipped
+	wanted, err := readImportFile(c, skips)
 	if err != nil {
 		return err
 	}
@@ -51,12 +51,12 @@ func importFile(c *subcommand.Invocation) error {
 	defer done()
 
 	if !c.Bool("trust-offsets") {
-		fmt.Fprintln(c.Stderr, "warning: nothing shows that the file's offsets come from this cluster; "+uncheckable)
+		c.Warnf("nothing shows that the file's offsets come from this cluster; %s\n", uncheckable)
 	}
-	return importPositions(ctx, c, client, wanted, &skips)
+	return importPositions(ctx, c, client, wanted, result)
 }
 
-func importCluster(c *subcommand.Invocation) error {
+func importCluster(c *subcommand.Invocation, result *resetResult) error {
 	sourceCtx, stop := c.Interruptible()
 	defer stop()
 	source, err := remote.ConnectWithFile(sourceCtx, c, "--from", c.String("from"))
@@ -65,8 +65,8 @@ func importCluster(c *subcommand.Invocation) error {
 	}
 	defer source.Close()
 
-	var skips skipped
-	wanted, err := fetchPositions(sourceCtx, sidecars.New(source), c.StringSlice("group"), &skips, c.Progress("groups read"))
+	skips := &result.Skipped
+	wanted, err := fetchPositions(sourceCtx, sidecars.New(source), c.StringSlice("group"), skips, c.Progress("groups read"))
 
 	// A signal has to end the import here, because the next context will not see it.
 	if err := cmp.Or(err, sourceCtx.Err()); err != nil {
@@ -81,29 +81,28 @@ func importCluster(c *subcommand.Invocation) error {
 
 	// The comparison comes first, because a copy with fewer partitions has the records of the others too.
 	if !c.Bool("trust-offsets") {
-		wanted, err = dropOtherLogs(ctx, c, client.Kafka, source, wanted, &skips)
+		wanted, err = dropOtherLogs(ctx, c, client.Kafka, source, wanted, skips)
 		if err != nil {
 			return err
 		}
 	}
 
 	// This reports a missing partition once, where a reset reports it for each group and line of a file.
-	wanted, err = dropMissingPartitions(ctx, client.Kafka, wanted, &skips)
+	wanted, err = dropMissingPartitions(ctx, client.Kafka, wanted, skips)
 	if err != nil {
 		return err
 	}
-	return importPositions(ctx, c, client, wanted, &skips)
+	return importPositions(ctx, c, client, wanted, result)
 }
 
 func importPositions(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, wanted []position, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, wanted []position, result *resetResult,
 ) error {
 	ids := slices.Sorted(maps.Keys(byGroup(wanted)))
 	if err := waitUntilEmpty(ctx, c, client.Kafka, ids...); err != nil {
 		return err
 	}
-	r := &reset{invocation: c, client: client, from: fromImport, skips: skips}
-	return r.apply(ctx, wanted)
+	return newReset(c, client, fromImport, result).apply(ctx, wanted)
 }
 
 // readImportFile returns the positions to import from FILE, and prints how many rows it has read and ignored.

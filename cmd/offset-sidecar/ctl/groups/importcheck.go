@@ -145,10 +145,9 @@ func (l *logComparison) refuse(
 		var seeks strings.Builder
 		for _, to := range slices.Sorted(maps.Keys(partitionsAt)) {
 			slices.SortFunc(partitionsAt[to], func(a, b group.Target) int { return partitionOf(a).Compare(partitionOf(b)) })
-			fmt.Fprintf(&seeks, "\noffset-sidecar groups seek%s --to %s%s %s",
-				topicArgs(partitionsAt[to]...), to, remote.ExecuteFlags(c), phrase.GroupArgs(id))
+			seeks.WriteString("\n" + c.AddNext("seek_by_time", seekCommand(c, id, partitionsAt[to], to)))
 		}
-		skips.add(phrase.Group(id), fmt.Errorf("the records of %s %s, so the imported offsets "+
+		skips.addGroup(id, fmt.Errorf("the records of %s %s, so the imported offsets "+
 			"could skip some (--trust-offsets imports them anyway). Move the group by time, which can repeat records:%s",
 			phrase.ShortList(topicsOf(groups[id]), " and "), problem(groups[id][0]), &seeks))
 	}

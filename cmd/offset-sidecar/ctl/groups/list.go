@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
@@ -29,7 +30,12 @@ func groupsList(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	watching, err := newWatch(c, 0)
+	// A broker's list has no status to check without a watch.
+	var watchFor time.Duration
+	if c.Bool("check") {
+		watchFor = observe.DefaultLimit
+	}
+	watching, err := newWatch(c, watchFor)
 	if err != nil {
 		return err
 	}
@@ -48,11 +54,12 @@ func groupsList(c *subcommand.Invocation) error {
 	var all report.List
 	table := func(w io.Writer) error { return l.writeTable(c, w, &all) }
 	rows := func(w *csv.Writer) { admin.WriteGroupsCSV(w, &all) }
-	if err := remote.Show(c, fetch, &all, table, rows); err != nil {
+	assess := func() remote.Assessment { return assessList(&all, len(l.missing) == 0) }
+	if err := remote.ShowChecked(c, fetch, &all, table, rows, assess); err != nil {
 		return err
 	}
 
-	if watching.limit > 0 && !l.isAtBroker {
+	if watching.isExplicit && watching.limit > 0 && !l.isAtBroker {
 		fmt.Fprintln(c.Stderr, "warning: ignoring --observe, which is for a broker; sidecars always watch their groups")
 	}
 	if len(l.missing) > 0 {
@@ -235,7 +242,7 @@ func (l *listing) writeTable(c *subcommand.Invocation, w io.Writer, all *report.
 			// There may well be groups, as the command's error will say.
 			return nil
 		case len(l.topics) > 0:
-			phrase.Fprintf(w, "No group has an offset or an assignment in%s.\n", topicArgs(l.topics...))
+			phrase.Fprintf(w, "No group has an offset or an assignment in %s.\n", topicText(l.topics...))
 			return nil
 		case l.isAtBroker:
 			phrase.Fprintf(w, "There are no groups, or this login may describe none.\n")

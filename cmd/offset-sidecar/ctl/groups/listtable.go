@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/health"
@@ -40,8 +39,7 @@ func printListHints(c *subcommand.Invocation, all *report.List) {
 		phrase.Fprintf(c.Stderr, "  %s: %s\n", trouble, health.Statuses[trouble].Meaning)
 	}
 	if len(troubles) > 0 {
-		phrase.Fprintf(c.Stderr, "\nTo diagnose the first group:\n  %s\n",
-			phrase.NewCommand("groups", "explain").With(remote.AddressArgs(c)...).ForGroups(all.Groups[0].Group))
+		phrase.Fprintf(c.Stderr, "\nTo diagnose the first group:\n  %s\n", readingCommand(c, "explain", all.Groups[0].Group))
 	}
 }
 

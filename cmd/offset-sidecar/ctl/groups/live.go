@@ -58,6 +58,11 @@ func (r *reset) applyLive(ctx context.Context, wanted []position) error {
 		return err
 	}
 	seeks, uncoordinated, err := r.planLiveSeeks(ctx, wanted)
+	defer func() {
+		for _, s := range seeks {
+			r.result.Running = append(r.result.Running, *s.impact)
+		}
+	}()
 	if err != nil {
 		return err
 	}
@@ -76,7 +81,7 @@ func (r *reset) applyLive(ctx context.Context, wanted []position) error {
 	}
 
 	// Only 'groups seek' has --save, and it changes a single group.
-	saved, err := saveSkips(ctx, c, r.client.Kafka, seeks[0].widest)
+	saved, err := r.saveSkips(ctx, seeks[0].widest)
 	if err != nil {
 		return err
 	}
@@ -115,6 +120,7 @@ func (r *reset) planLiveSeeks(
 			return err
 		}
 
+		writeRows(c.Stdout, r.result.set(seek.plannedRows()), "RECORDS")
 		seek.printPlan(ctx, r.client.Kafka, r.from)
 		seeks = append(seeks, seek)
 		return nil
@@ -210,7 +216,7 @@ func (r *reset) runLiveSeeks(ctx context.Context, seeks []*liveSeek, succeeded b
 	var changed []position
 	for _, s := range started {
 		s.stopWaiting(ctx)
-		s.printResult()
+		s.printResult(r.result.set(s.finalRows()))
 		anySucceeded := s.collectOutcomes(r.skips)
 		succeeded = succeeded || anySucceeded
 		changed = append(changed, newPositions(s.changes())...)
@@ -234,12 +240,12 @@ func startLiveSeeks(
 ) (started []*liveSeek, othersMayHaveStarted bool) {
 	for _, s := range seeks {
 		if ctx.Err() != nil {
-			skips.add(phrase.Group(s.group), errors.New("not attempted: interrupted"))
+			skips.addGroup(s.group, errors.New("not attempted: interrupted"))
 			continue
 		}
 
 		if err := s.start(ctx, client, deadline); err != nil {
-			skips.add(phrase.Group(s.group), err)
+			skips.addGroup(s.group, err)
 			if !sidecars.IsRefusal(err) {
 				othersMayHaveStarted = true
 			}
@@ -252,8 +258,13 @@ func startLiveSeeks(
 
 // followLiveSeeks polls the seeks until none is open, the deadline has passed, or the command is interrupted.
 func followLiveSeeks(ctx context.Context, client *sidecars.Client, seeks []*liveSeek, deadline time.Time) {
+	var states []*group.Description
+	for _, s := range seeks {
+		states = append(states, s.state)
+	}
+
 	for slices.ContainsFunc(seeks, (*liveSeek).isOpen) && time.Now().Before(deadline) {
-		if !nextPoll(ctx) {
+		if !nextPollOf(ctx, states...) {
 			return
 		}
 		for _, s := range seeks {

@@ -5,18 +5,16 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"text/tabwriter"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// printPlan prints the members that the seek affects, and the records that it replays or skips.
+// printPlan follows the table of a plan with the members that the seek affects, and the records that it replays or skips.
 func (s *liveSeek) printPlan(ctx context.Context, k *remote.Kafka, from origin) {
 	out := s.invocation.Stdout
 	changes := s.changes()
-	s.printTable("RECORDS", (*partitionSeek).effectText)
 	previewSkipped(ctx, s.invocation, k, changes)
 
 	var toReplay, toSkip int64
@@ -31,8 +29,7 @@ func (s *liveSeek) printPlan(ctx context.Context, k *remote.Kafka, from origin) 
 		phrase.Quantity(int(toReplay), "record"), toSkip)
 	printSaveHint(s.invocation, from, changes)
 	if s.replacesUnsettledSeek() {
-		phrase.Fprintf(s.invocation.Stderr,
-			"warning: this replaces a recent seek, so FROM may not be where the consumers are\n")
+		s.invocation.Warnf("this replaces a recent seek, so FROM may not be where the consumers are\n")
 	}
 
 	s.warnAboutFramework(s.state, group.SeekAction)
@@ -45,7 +42,7 @@ func (s *liveSeek) printPlan(ctx context.Context, k *remote.Kafka, from origin) 
 	case !isAssigned && s.state.State == "Stable":
 		phrase.Fprintf(out, "None of these partitions is assigned at present.\n")
 	default:
-		printImpact(out, s.state, s.cmd.Targets)
+		s.impact.Affected = printImpact(out, s.state, s.cmd.Targets)
 		s.printRemoval(&s.cmd, s.stalled)
 	}
 }
@@ -60,54 +57,64 @@ func (s *liveSeek) replacesUnsettledSeek() bool {
 	})
 }
 
-// printTable prints the partitions, with a last column that text fills.
-func (s *liveSeek) printTable(heading string, text func(*partitionSeek) string) {
-	t := tabwriter.NewWriter(s.invocation.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "GROUP\tTOPIC\tPARTITION\tFROM\tTO\tMEMBER\t"+heading)
-	for _, p := range s.partitions {
-		owner := cmp.Or(p.owner, &group.MemberName{Client: "-"})
-		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%d\t%s\t%s\n",
-			phrase.Group(s.group), p.Topic, p.Partition, offsetText(p.From), p.Offset, owner.String(), text(p))
+// plannedRows returns the table of a seek that has not been sent.
+func (s *liveSeek) plannedRows() []offsetRow {
+	rows := rowsOf(s.changes(), stateBefore(s.invocation))
+	for i, p := range s.partitions {
+		rows[i].Member = p.owner
+		rows[i].Detail = p.effectText()
 	}
-	_ = t.Flush()
-	fmt.Fprintln(s.invocation.Stdout)
+	return rows
+}
+
+// finalRows returns the table of a seek that has ended in every partition.
+func (s *liveSeek) finalRows() []offsetRow {
+	rows := s.plannedRows()
+	for i, p := range s.partitions {
+		rows[i].State = s.finalState(p)
+		rows[i].Detail = s.resultText(p)
+	}
+	return rows
+}
+
+func (s *liveSeek) finalState(p *partitionSeek) rowState {
+	switch {
+	case p.outcome == seekFailed:
+		return rowNotFollowed
+	case p.Phase == group.Committed:
+		return rowFollowed
+	case p.isQueued:
+		return rowQueued
+	case s.isPaused(p):
+		return rowPaused
+	}
+	return rowWritten
 }
 
 // printResult prints the outcome of a seek that has ended in every partition.
-func (s *liveSeek) printResult() {
+func (s *liveSeek) printResult(rows []offsetRow) {
 	out := s.invocation.Stdout
 	fmt.Fprintln(out)
 	s.printMissing(s.members)
-	s.printTable("RESULT", s.resultText)
+	writeRows(out, rows, "RESULT")
 
-	var failed, followed, queued, paused, unread int
-	for _, p := range s.partitions {
-		switch {
-		case p.outcome == seekFailed:
-			failed++
-		case p.Phase == group.Committed:
-			followed++
-		case p.isQueued:
-			followed++
-			queued++
-		case s.isPaused(p):
-			paused++
-		default:
-			unread++
-		}
+	count := map[rowState]int{}
+	for _, row := range rows {
+		count[row.State]++
 	}
 
-	if followed > 0 || failed > 0 {
+	followed := count[rowFollowed] + count[rowQueued]
+	if followed > 0 || count[rowNotFollowed] > 0 {
 		phrase.Fprintf(out, "%d of %s followed.\n", followed, phrase.Quantity(len(s.partitions), "partition"))
 	}
-	if queued > 0 {
+	if queued := count[rowQueued]; queued > 0 {
 		phrase.Fprintf(out, "Reading is queued in %s, because a consumer may finish one before it starts the next.\n",
 			phrase.Quantity(queued, "partition"))
 	}
-	if paused > 0 {
+	if count[rowPaused] > 0 {
 		phrase.Fprintf(out, "Paused partitions stay paused until 'offset-sidecar groups resume'.\n")
 	}
-	if unread > 0 {
+	if unread := count[rowWritten]; unread > 0 {
 		phrase.Fprintf(out, "The offset is set in %s where no consumer has read from it yet. "+
 			"A seek does not unblock a consumer that hangs: restart it.\n", phrase.Quantity(unread, "partition"))
 	}
@@ -129,7 +136,8 @@ func (s *liveSeek) resultText(p *partitionSeek) string {
 func (s *liveSeek) printUndo() {
 	replaced := slices.DeleteFunc(s.changes(), func(c change) bool { return c.oldOffset < 0 })
 	if len(replaced) > 0 {
-		phrase.Fprintf(s.invocation.Stdout, "To undo: %s\n", undoCommand(s.invocation, queryOf(replaced), s.undoTo))
+		undo := undoCommand(s.invocation, queryOf(replaced), s.undoTo)
+		phrase.Fprintf(s.invocation.Stdout, "To undo: %s\n", s.invocation.AddUndo(undo))
 	}
 	printUndoOfFirstOffsets(s.invocation, len(s.partitions)-len(replaced))
 }

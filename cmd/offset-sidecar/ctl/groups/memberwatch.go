@@ -206,6 +206,10 @@ func (p *progress) announceMissing(w *memberWatch) {
 // printMissing starts a command's result with the members that it has lost, if any.
 func (p *progress) printMissing(w *memberWatch) {
 	const advice = "Check the application's log, and restart it if it has stopped."
+	for _, m := range slices.Concat(w.missing(), w.silent()) {
+		p.impact.Lost = append(p.impact.Lost, m.last.MemberName)
+	}
+
 	out := p.invocation.Stdout
 	if missing := w.missing(); len(missing) > 0 {
 		phrase.Fprintf(out, "%s left the group during the %s, and has not returned. %s\n", namesOf(missing), w.action, advice)

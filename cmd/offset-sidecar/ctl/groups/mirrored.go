@@ -66,6 +66,9 @@ func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline t
 // checkMirrored is one poll of awaitGroupMirrored. It returns errUnconfirmed if another one may succeed.
 func checkMirrored(ctx context.Context, client *sidecars.Client, changed []position) error {
 	state, err := client.State(ctx, changed[0].Group)
+	if errors.Is(err, sidecars.ErrOutdated) {
+		return err
+	}
 	if sidecars.IsRefusal(err) {
 		// Either Kafka has served the commit, or the sidecars have just lost the group. The offsets show which.
 		return checkStillCommitted(ctx, client.Kafka, changed)

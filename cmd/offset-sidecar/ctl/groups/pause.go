@@ -20,7 +20,7 @@ import (
 )
 
 func pauseFlags() []cli.Flag {
-	return slices.Concat(addressFlags(), audit.Flags(), limitFlags(), []cli.Flag{
+	return slices.Concat(changeFlags(), limitFlags(), []cli.Flag{
 		&cli.DurationFlag{
 			Name: "release-timeout", DefaultText: releaseTimeoutDefault,
 			Usage: "remove any member that keeps the command waiting for `TIME`",
@@ -41,6 +41,7 @@ type pauseChange struct {
 	progress
 	client *sidecars.Client
 	cmd    group.Command
+	result *pauseResult
 
 	// before has the pauses that an undo must bring back.
 	before group.Pauses
@@ -61,15 +62,18 @@ type pauseChange struct {
 
 // groupsPause returns the implementation of 'groups pause' or 'groups resume'.
 func groupsPause(action group.Action) func(*subcommand.Invocation) error {
-	return func(c *subcommand.Invocation) error {
+	return subcommand.WithResult(func(c *subcommand.Invocation, result *pauseResult) error {
+		result.Action = action
 		id, err := groupArg(c)
 		if err != nil {
 			return err
 		}
+		result.Group = id
 		cmd, err := parsePauseCommand(c, action)
 		if err != nil {
 			return err
 		}
+		result.Until = cmd.Until
 
 		ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
 		if err != nil {
@@ -77,8 +81,10 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 		}
 		defer done()
 
-		p := &pauseChange{progress: newProgress(c, id), client: client, cmd: cmd}
+		p := &pauseChange{progress: newProgress(c, id), client: client, cmd: cmd, result: result}
+		p.impact = &result.memberImpact
 		hasEffect, err := p.plan(ctx)
+		result.setTargets(p.cmd.Targets)
 		if err != nil {
 			return err
 		}
@@ -95,7 +101,7 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 			return exit.PartialError(p.holdError(p.planned, p.uncommitted))
 		}
 		return nil
-	}
+	})
 }
 
 // parsePauseCommand returns the pause or resume that the flags describe.
@@ -159,7 +165,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	phrase.Fprintf(out, "Pausing %s %s.\n", p.describe(p.cmd.Targets), p.until())
 	p.warnAboutFramework(d, group.PauseAction)
 	if len(d.Members) > 0 && !frameworkOf(d).ChecksAssignment {
-		printImpact(out, d, p.cmd.Targets)
+		p.impact.Affected = printImpact(out, d, p.cmd.Targets)
 		p.printRemoval(&p.cmd, p.stalled)
 	}
 
@@ -188,7 +194,7 @@ func (p *pauseChange) checkTargets(ctx context.Context, d *group.Description) er
 			return err
 		}
 		if p.cmd.Action == group.PauseAction && len(d.Members) > 0 && !hasSubscriber(d, t.Topic) {
-			p.announce(t.Topic, "warning: no member subscribes to topic "+t.Topic)
+			p.announceWarning(t.Topic, "no member subscribes to topic "+t.Topic)
 		}
 	}
 	return nil
@@ -208,7 +214,7 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 
 	phrase.Fprintf(p.invocation.Stdout, "Resuming %s.\n", p.describe(p.cmd.Targets))
 	if len(d.Members) > 0 {
-		printImpact(p.invocation.Stdout, d, nil)
+		p.impact.Affected = printImpact(p.invocation.Stdout, d, nil)
 		p.printRemoval(&p.cmd, p.stalled)
 	}
 
@@ -271,6 +277,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 	}
 
 	// The command is now in force, however the wait ends.
+	p.result.Accepted = true
 	defer p.printUndo()
 	if action == group.PauseAction {
 		defer func() { p.printStarts(state) }()
@@ -298,7 +305,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 			p.announce("hint", p.removalHint(state))
 		}
 
-		if !nextPoll(ctx) {
+		if !nextPollOf(ctx, state) {
 			return fmt.Errorf("interrupted, which does not cancel the %s", action)
 		}
 		next, err := p.poll(ctx, p.client)
@@ -335,7 +342,7 @@ func (p *pauseChange) awaitMembers(
 		}
 		p.announceMissing(p.members)
 
-		if !nextPoll(ctx) {
+		if !nextPollOf(ctx, state) {
 			break
 		}
 		next, err := p.poll(ctx, p.client)
@@ -356,6 +363,7 @@ func (p *pauseChange) finish(ctx context.Context, d *group.Description) error {
 	if p.members.hasLostAll() {
 		return fmt.Errorf("group %s: %w", phrase.Group(p.group), p.members.lostAllError())
 	}
+	p.result.Followed = true
 	p.printResult(d)
 	return exit.PartialError(errors.Join(p.holdError(d, p.heldIn(d)), p.copyError(ctx, d)))
 }

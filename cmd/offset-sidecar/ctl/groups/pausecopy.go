@@ -17,7 +17,7 @@ func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *
 	ctx, cancel := context.WithTimeout(ctx, copyWait)
 	defer cancel()
 
-	for p.isBeingCopied(state) && nextPoll(ctx) {
+	for p.isBeingCopied(state) && nextPollOf(ctx, state) {
 		// After a lasting error, the last state shows what is missing.
 		if next, _ := p.poll(ctx, p.client); next != nil {
 			state = next
@@ -56,15 +56,15 @@ func (p *pauseChange) copyError(ctx context.Context, d *group.Description) error
 	err := fmt.Errorf("the %s is in force, but stored only in the sidecars, and is lost if they all lose their disks: %s",
 		p.cmd.Action, problem)
 	if server, _ := p.client.Identify(ctx, p.group); server != nil && server.IsUnmirrored() {
-		fmt.Fprintln(p.invocation.Stderr, "warning:", err)
+		p.invocation.Warnf("%v\n", err)
 		return nil
 	}
 	return err
 }
 
 func (p *pauseChange) warnOfLeftover() {
-	phrase.Fprintf(p.invocation.Stderr, "warning: the sidecars lack the Delete ACL on the group, so it keeps an empty "+
-		"offset in %[1]s, which some tools count as lag. To remove it, run: kafka-consumer-groups.sh "+
-		"--bootstrap-server BROKER --delete-offsets --group %[2]s --topic %[1]s:0\n",
-		group.OffsetsTopic, phrase.ShellQuote(p.group))
+	removal := phrase.Command{Args: []string{"kafka-consumer-groups.sh", "--bootstrap-server", "BROKER"}}.
+		With("--delete-offsets", "--group", p.group, "--topic", group.OffsetsTopic+":0")
+	p.invocation.Warnf("the sidecars lack the Delete ACL on the group, so it keeps an empty offset in %s, "+
+		"which some tools count as lag. To remove it, run: %s\n", group.OffsetsTopic, removal)
 }

@@ -53,6 +53,8 @@ func (p *pauseChange) holdError(d *group.Description, held []uncommitted) error 
 		return nil
 	}
 
+	p.result.addHeld(held)
+
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s.\n", report.HoldReason(listUncommitted(held)))
 	if d.Control.KeepsOut {

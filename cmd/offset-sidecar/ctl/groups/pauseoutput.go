@@ -3,9 +3,9 @@ package groups
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -44,26 +44,25 @@ func (p *pauseChange) timeoutError(d *group.Description) error {
 	if waiting := blockers(d); len(waiting) > 0 {
 		why = "the group still waits for " + memberNames(waiting) + "; restart any that is blocked"
 	}
-	return fmt.Errorf("group %s: the %s is stored and stays in force, but after --wait %v %s "+
-		"(see 'offset-sidecar groups explain %s')",
-		phrase.Group(p.group), p.cmd.Action, controlWait(p.invocation), why, phrase.GroupArgs(p.group))
+	return fmt.Errorf("group %s: the %s is stored and stays in force, but after --wait %v %s (%s)",
+		phrase.Group(p.group), p.cmd.Action, controlWait(p.invocation), why, seeCommand("explain", p.group))
 }
 
 // printUndo prints the commands that bring back the earlier pauses.
 func (p *pauseChange) printUndo() {
-	var commands []string
+	var commands []subcommand.Step
 	if p.cmd.Action == group.PauseAction {
-		commands = append(commands, p.commandLine(group.ResumeAction, topicArgs(p.cmd.Targets...)))
+		commands = append(commands, subcommand.Step{Command: p.commandLine(group.ResumeAction, topicArgs(p.cmd.Targets...))})
 	}
 
 	// A later rule overrides an earlier one. So once a rule has to be repeated, all that followed it have to be too.
 	if first := slices.IndexFunc(p.before, p.overlaps); first >= 0 {
 		for _, rule := range p.before[first:] {
-			commands = append(commands, p.commandLineOf(rule))
+			commands = append(commands, subcommand.Step{Command: p.commandLineOf(rule)})
 		}
 	}
 	if len(commands) > 0 {
-		phrase.Fprintf(p.invocation.Stdout, "To undo: %s\n", strings.Join(commands, " && "))
+		phrase.Fprintf(p.invocation.Stdout, "To undo: %s\n", p.invocation.AddUndo(commands...))
 	}
 }
 
@@ -76,13 +75,13 @@ func (p *pauseChange) overlaps(rule group.Pause) bool {
 }
 
 // commandLineOf returns the command line that creates a rule.
-func (p *pauseChange) commandLineOf(rule group.Pause) string {
+func (p *pauseChange) commandLineOf(rule group.Pause) phrase.Command {
 	flags := topicArgs(group.Target{Topic: rule.Topic, Partition: rule.Partition})
 	if rule.Resumed {
 		return p.commandLine(group.ResumeAction, flags)
 	}
 	if !rule.Until.IsZero() {
-		flags += " --until " + rule.Until.Format(time.RFC3339)
+		flags = append(flags, "--until", rule.Until.Format(time.RFC3339))
 	}
 	return p.commandLine(group.PauseAction, flags)
 }

@@ -204,6 +204,7 @@ func (p *pauseChange) printPlannedStarts(d *group.Description) {
 		}
 	}
 
+	p.result.setStarts(stored)
 	if len(stored) > 0 {
 		phrase.Fprintf(p.invocation.Stdout, "The group has no offset in %s. The pause stores the oldest one, "+
 			"so that no record is skipped.\n", listUncommitted(stored))
@@ -227,6 +228,7 @@ func (p *pauseChange) printStarts(d *group.Description) {
 		}
 	}
 
+	p.result.setStarts(stored)
 	if len(stored) > 0 {
 		phrase.Fprintf(p.invocation.Stdout, "Stored the oldest offset in %s, where the group had none, "+
 			"so that no record is skipped.\n", listUncommitted(stored))
@@ -252,7 +254,7 @@ func (p *pauseChange) printReplay(d *group.Description, stored []uncommitted) {
 	out := p.invocation.Stdout
 	phrase.Fprintf(out, "A consumer with auto.offset.reset=latest then also gets %s from before the pause. "+
 		"To prevent that, run this during the pause:\n", phrase.Quantity(records, "record"))
-	p.printSeeks(out, d, replayed, endPosition)
+	p.printSeeks(out, d, "skip_old_records", replayed, endPosition)
 }
 
 // printHolds announces that a resume will leave out partitions, unless they get an offset.
@@ -260,6 +262,8 @@ func (p *pauseChange) printHolds(d *group.Description, unsafe []uncommitted) {
 	if len(unsafe) == 0 {
 		return
 	}
+	p.result.addHeld(unsafe)
+
 	var reasons []string
 	for _, u := range unsafe {
 		if u.whyUnsafe != "" && !slices.Contains(reasons, u.whyUnsafe) {
@@ -268,7 +272,7 @@ func (p *pauseChange) printHolds(d *group.Description, unsafe []uncommitted) {
 	}
 
 	stderr := p.invocation.Stderr
-	phrase.Fprintf(stderr, "warning: %s.\n", report.HoldReason(listUncommitted(unsafe)))
+	p.invocation.Warnf("%s.\n", report.HoldReason(listUncommitted(unsafe)))
 	if len(reasons) > 0 {
 		phrase.Fprintf(stderr, "The pause stores none, because %s.\n", strings.Join(reasons, ", or "))
 	}
@@ -278,9 +282,9 @@ func (p *pauseChange) printHolds(d *group.Description, unsafe []uncommitted) {
 // printChoice prints the two ways to give partitions an offset.
 func (p *pauseChange) printChoice(w io.Writer, d *group.Description, all []uncommitted) {
 	fmt.Fprintln(w, "To continue where the log ended before the last 'groups pause', run:")
-	p.printSeeks(w, d, all, endPosition)
+	p.printSeeks(w, d, "skip_old_records", all, endPosition)
 	fmt.Fprintln(w, "Or, to read the whole log:")
-	p.printSeeks(w, d, all, startPosition)
+	p.printSeeks(w, d, "read_whole_log", all, startPosition)
 }
 
 func startPosition(u uncommitted) string {
@@ -299,7 +303,7 @@ func endPosition(u uncommitted) string {
 
 // printSeeks prints one command for each distinct position.
 func (p *pauseChange) printSeeks(
-	w io.Writer, d *group.Description, all []uncommitted, positionOf func(uncommitted) string,
+	w io.Writer, d *group.Description, purpose string, all []uncommitted, positionOf func(uncommitted) string,
 ) {
 	targets := map[string][]group.Target{}
 	for _, u := range all {
@@ -308,11 +312,11 @@ func (p *pauseChange) printSeeks(
 	}
 
 	for _, position := range slices.Sorted(maps.Keys(targets)) {
-		flags := topicArgs(targets[position]...) + " --to " + position
+		flags := append(topicArgs(targets[position]...), "--to", position)
 		if len(d.Members) > 0 {
-			flags += " --live"
+			flags = append(flags, "--live")
 		}
-		phrase.Fprintf(w, "  %s\n", p.commandLine(group.SeekAction, flags))
+		phrase.Fprintf(w, "  %s\n", p.invocation.AddNext(purpose, p.commandLine(group.SeekAction, flags)))
 	}
 }
 

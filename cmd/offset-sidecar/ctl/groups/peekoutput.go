@@ -5,7 +5,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -16,8 +15,8 @@ const maxHintCount = 500
 
 // peekHint returns the command that shows count records from an offset.
 func peekHint(c *subcommand.Invocation, id, topic string, offset, count int64) string {
-	return fmt.Sprintf("offset-sidecar groups peek --topic %s --offset %d --count %d%s %s",
-		topic, offset, count, remote.RepeatAddress(c), phrase.GroupArgs(id))
+	flags := []string{"--topic", topic, "--offset", fmt.Sprint(offset), "--count", fmt.Sprint(count)}
+	return readingCommand(c, "peek", id, flags...).String()
 }
 
 // printMoreHint prints how to see the records between the page and the offset end, if there can be any.

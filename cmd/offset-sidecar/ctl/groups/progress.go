@@ -36,10 +36,12 @@ type progress struct {
 	group      string
 	// lastPrinted has the last line about each subject, so that a poll that finds nothing new prints nothing.
 	lastPrinted map[string]string
+	// impact collects the members that the text names.
+	impact *memberImpact
 }
 
 func newProgress(c *subcommand.Invocation, id string) progress {
-	return progress{invocation: c, group: id, lastPrinted: map[string]string{}}
+	return progress{invocation: c, group: id, lastPrinted: map[string]string{}, impact: &memberImpact{Group: id}}
 }
 
 // announce prints text unless it is empty or the last one printed about the subject.
@@ -49,6 +51,14 @@ func (p *progress) announce(subject, text string) {
 	}
 	p.lastPrinted[subject] = text
 	phrase.Fprintf(p.invocation.Stdout, "%s: %s\n", phrase.Group(p.group), text)
+}
+
+// announceWarning is announce for a warning.
+func (p *progress) announceWarning(subject, text string) {
+	if p.lastPrinted[subject] != "warning: "+text {
+		p.invocation.AddWarning(text)
+	}
+	p.announce(subject, "warning: "+text)
 }
 
 // announceBlockers prints which members the command waits for.
@@ -68,4 +78,14 @@ func (p *progress) poll(ctx context.Context, client *sidecars.Client) (*group.De
 		p.announce("error", err.Error()+"; retrying")
 	}
 	return d, nil
+}
+
+// nextPollOf is nextPoll for the states of groups. Those of large groups have megabytes, and are polled less often.
+func nextPollOf(ctx context.Context, states ...*group.Description) bool {
+	const offsetsPerInterval = 2000
+	offsets := 0
+	for _, state := range states {
+		offsets += len(state.Offsets)
+	}
+	return sleep.For(ctx, memberPollInterval*time.Duration(1+offsets/offsetsPerInterval))
 }

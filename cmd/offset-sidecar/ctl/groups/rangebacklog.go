@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -15,13 +16,7 @@ import (
 
 // productionClient returns a reader of the command's group, which shares the connection.
 func productionClient(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client) *production.Client {
-	var address []string
-	for _, name := range []string{"config", "admin", "bootstrap", "command-config"} {
-		if c.IsSet(name) {
-			address = append(address, "--"+name, c.String(name))
-		}
-	}
-	return production.Through(ctx, client, c.Args[0], address)
+	return production.Through(ctx, client, c.Args[0], remote.AddressArgs(c))
 }
 
 // groupsBacklog implements 'groups range --backlog'.

@@ -73,7 +73,7 @@ func (q *rangeQuery) readProcessed(ctx context.Context) (*rangeResult, error) {
 
 	result := &rangeResult{}
 	for _, t := range q.topics.unmatched(partitions) {
-		result.warnings.add("the group has no commits for"+topicArgs(t), errors.New("is that the right group?"))
+		result.warnings.add("the group has no commits for "+topicText(t), errors.New("is that the right group?"))
 	}
 	for _, p := range partitions {
 		if isMissingTopic(topics[p.Topic]) && h.of(p).furthest > h.of(p).lowest {

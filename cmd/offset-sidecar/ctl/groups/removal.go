@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -71,6 +70,7 @@ func (p *progress) printRemoval(cmd *group.Command, stalled []group.MemberName) 
 		return
 	}
 
+	p.impact.Stalled = stalled
 	if len(stalled) > 0 {
 		phrase.Fprintf(p.invocation.Stdout, "Stalled: %s.\n", allMemberNames(stalled))
 	}
@@ -90,7 +90,7 @@ func (p *pauseChange) removalHint(d *group.Description) string {
 
 	flags := topicArgs(p.cmd.Targets...)
 	if !p.cmd.Until.IsZero() {
-		flags += " --until " + p.cmd.Until.Format(time.RFC3339)
+		flags = append(flags, "--until", p.cmd.Until.Format(time.RFC3339))
 	}
 	return p.repeatHint(p.cmd.Action, flags)
 }
@@ -110,7 +110,7 @@ func (s *liveSeek) removalHint() string {
 		return repeatAdvice()
 	}
 	differs := func(t group.Target) bool { return t.Offset != first.Offset || t.Metadata != "" }
-	flags := fmt.Sprintf("%s --to %d", topicArgs(slices.DeleteFunc(waiting, differs)...), first.Offset)
+	flags := append(topicArgs(slices.DeleteFunc(waiting, differs)...), "--to", fmt.Sprint(first.Offset))
 	return s.repeatHint(group.SeekAction, flags)
 }
 
@@ -119,14 +119,13 @@ func repeatAdvice() string {
 		"or longer than your slowest batch", group.DefaultSeekDeadline)
 }
 
-func (p *progress) repeatHint(action group.Action, flags string) string {
-	flags += fmt.Sprintf(" --release-timeout %v", group.DefaultSeekDeadline)
-	return repeatAdvice() + ": " + p.commandLine(action, flags)
+func (p *progress) repeatHint(action group.Action, flags []string) string {
+	flags = append(flags, "--release-timeout", group.DefaultSeekDeadline.String())
+	return repeatAdvice() + ": " + p.commandLine(action, flags).String()
 }
 
-func (p *progress) commandLine(action group.Action, flags string) string {
-	return fmt.Sprintf("offset-sidecar groups %s%s%s %s",
-		action, flags, remote.ExecuteFlags(p.invocation), phrase.GroupArgs(p.group))
+func (p *progress) commandLine(action group.Action, flags []string) phrase.Command {
+	return changingCommand(p.invocation, string(action), p.group, flags...)
 }
 
 // departedBlockers returns the members that a command was waiting for, and that are no longer in the group.

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
@@ -59,13 +58,16 @@ func refuseUncommitted(ctx context.Context, c *subcommand.Invocation, client *si
 		return err
 	}
 
-	var topics selection
+	var partitions, topics selection
 	for _, p := range slices.Concat(lacking, slices.Collect(maps.Keys(state.Offsets))) {
-		topics.add(p.Topic, group.AllPartitions)
+		partitions.add(p.Topic, p.Index)
+	}
+	for _, topic := range partitions.topics() {
+		topics.add(topic, group.AllPartitions)
 	}
 	return fmt.Errorf("--save: group %s has no offset in %s, which --all-topics would neither move nor save. To save "+
-		"those from their oldest records, replace --all-topics with --topic %s. No offset was changed",
-		phrase.Group(reader.Group), production.ListPartitions(lacking), strings.Join(topics.topics(), " --topic "))
+		"those from their oldest records, replace --all-topics with %s. No offset was changed",
+		phrase.Group(reader.Group), production.ListPartitions(lacking), topicText(topics...))
 }
 
 // savedSkips is the file of 'groups seek --save'. It is on disk before any offset changes, and is only ever widened, so
@@ -74,6 +76,7 @@ func refuseUncommitted(ctx context.Context, c *subcommand.Invocation, client *si
 // It is nil without --save and in a dry run. Its methods then do nothing.
 type savedSkips struct {
 	invocation *subcommand.Invocation
+	result     *resetResult
 	// logs has each partition of the seek as a range from the start of its log.
 	logs map[group.Partition]rangefile.Range
 	file rangefile.File
@@ -82,11 +85,13 @@ type savedSkips struct {
 }
 
 // saveSkips saves what the changes are going to skip. In a dry run, it only prints what it would save.
-func saveSkips(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, changes []change) (*savedSkips, error) {
+func (r *reset) saveSkips(ctx context.Context, changes []change) (*savedSkips, error) {
+	c := r.invocation
+	k := r.client.Kafka
 	if !c.IsSet("save") {
 		return nil, nil
 	}
-	s := &savedSkips{invocation: c, logs: map[group.Partition]rangefile.Range{}}
+	s := &savedSkips{invocation: c, result: r.result, logs: map[group.Partition]rangefile.Range{}}
 	if err := s.readLogs(ctx, k, changes); err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
 	}
@@ -106,6 +111,7 @@ func saveSkips(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, c
 	}
 	s.file = file
 	s.added = added.Ranges
+	s.result.Saved = s.added.ForOutput()
 
 	var besides string
 	if earlier := file.Ranges.Count() - added.Ranges.Count(); earlier > 0 {
@@ -149,7 +155,7 @@ func (s *savedSkips) warnOfCompaction(ctx context.Context, k *remote.Kafka, rang
 	cleanups, _ := preflight.ReadCleanups(ctx, k, ranges.Topics())
 	for _, topic := range ranges.Topics() {
 		if cleanups[topic].IsCompacted {
-			phrase.Fprintf(s.invocation.Stderr, "warning: --save: topic %s is compacted, so a backfill of this file needs "+
+			s.invocation.Warnf("--save: topic %s is compacted, so a backfill of this file needs "+
 				"--allow-compacted: an old record could overwrite a newer one. To keep each key in order, do not seek, "+
 				"but use 'backfill --group %s --by-key'\n", topic, phrase.ShellQuote(s.invocation.Args[0]))
 		}
@@ -203,7 +209,9 @@ func (s *savedSkips) readLogs(ctx context.Context, k *remote.Kafka, changes []ch
 		}
 	}
 	if len(warnings) > 0 {
-		fmt.Fprintln(s.invocation.Stderr, warnings.list("warning: --save:"))
+		text := warnings.list("--save:").Error()
+		fmt.Fprintln(s.invocation.Stderr, "warning:", text)
+		s.invocation.AddWarning(text)
 	}
 	return nil
 }
@@ -235,6 +243,7 @@ func (s *savedSkips) widen(done []change) error {
 		return fmt.Errorf("--save: %w; the seek has also skipped %v, so add that to the file", err, missing)
 	}
 	s.file = file
+	s.result.Saved = s.added.Union(missing).ForOutput()
 
 	if err := refuseFinished(s.invocation.String("save"), more); err != nil {
 		return fmt.Errorf("--save: %w, but the seek has skipped them again; delete that list", err)

@@ -15,7 +15,7 @@ import (
 func TestSavedStartIsLoweredButNeverRaised(t *testing.T) {
 	flags := flag.NewFlagSet("seek", flag.ContinueOnError)
 	path := flags.String("save", filepath.Join(t.TempDir(), "gap.json"), "")
-	saved := &savedSkips{
+	saved := &savedSkips{result: &resetResult{},
 		invocation: &subcommand.Invocation{Context: cli.NewContext(nil, flags, nil), Args: []string{"g"}},
 		logs:       map[group.Partition]rangefile.Range{{Topic: "t"}: {Topic: "t", Start: 10}},
 	}

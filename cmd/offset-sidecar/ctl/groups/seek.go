@@ -18,7 +18,7 @@ import (
 )
 
 // groupsSeek implements 'groups seek'.
-func groupsSeek(c *subcommand.Invocation) error {
+func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 	selected, err := parseSelection(c)
 	if err != nil {
 		return err
@@ -42,6 +42,7 @@ func groupsSeek(c *subcommand.Invocation) error {
 	if text := c.String("to"); target.kind == toOffset && phrase.IsUnixTime(text) {
 		phrase.Fprintf(c.Stderr, "treating %s as an offset; for a Unix timestamp, use @%s\n", text, text)
 	}
+	result.Time = target.at
 	if !target.at.IsZero() {
 		phrase.Fprintf(c.Stdout, "Seeking group %s to the first records at or after %s:\n\n",
 			phrase.Group(c.Args[0]), phrase.TimeArg(target.at))
@@ -54,12 +55,12 @@ func groupsSeek(c *subcommand.Invocation) error {
 		wanted, err := seekPositions(ctx, client.Kafka, c.Args[0], selected, target, skips)
 		skipsAhead := target.kind == byDistance && target.offset > 0
 		if skipsAhead && len(wanted) > 1 {
-			phrase.Fprintf(c.Stderr, "warning: --to %s skips records in each of %d partitions; "+
-				"to skip one bad record, use --topic %s:PARTITION\n", c.String("to"), len(wanted), wanted[0].Topic)
+			c.Warnf("--to %s skips records in each of %d partitions; "+
+				"to skip one bad record, use --topic %s:PARTITION\n", c.String("to"), len(wanted), phrase.ShellQuote(wanted[0].Topic))
 		}
 		return wanted, err
 	}
-	return resetGroup(c, c.Args[0], fromSeek, positions)
+	return resetGroup(c, c.Args[0], fromSeek, result, positions)
 }
 
 // seekPositions returns the target's position in each selected partition. An empty selection means --all-topics.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // A consumer has followed a live seek if it has asked for the records at the new offset, which its sidecar sees, and
@@ -127,6 +126,5 @@ func (s *liveSeek) whyPending(p *partitionSeek) string {
 	case p.Phase == group.Written && s.owners[p.id()] != nil:
 		return "the offset is written, but " + p.ownerName() + " has not fetched it; restart it"
 	}
-	return "the group is still rebalancing; see 'offset-sidecar groups explain " + phrase.GroupArgs(s.group) +
-		"'. The seek continues"
+	return "the group is still rebalancing; " + seeCommand("explain", s.group) + ". The seek continues"
 }

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/urfave/cli/v2"
 )
 
@@ -70,24 +70,28 @@ func (s selection) unmatched(partitions []group.Partition) selection {
 	return slices.DeleteFunc(slices.Clone(s), func(t group.Target) bool { return isMatched[coveredBy(t)] })
 }
 
-// topicArgs returns the --topic flags for targets. Each starts with a space.
-func topicArgs(targets ...group.Target) string {
-	var text strings.Builder
+// topicArgs returns the --topic flags for targets.
+func topicArgs(targets ...group.Target) (args []string) {
 	var previous group.Target
 	for _, t := range targets {
 		switch {
 		case t.Topic == "":
 			// The whole group needs no flag.
 		case t.Partition == group.AllPartitions:
-			fmt.Fprintf(&text, " --topic %s", t.Topic)
+			args = append(args, "--topic", t.Topic)
 		case t.Topic == previous.Topic && previous.Partition != group.AllPartitions:
-			fmt.Fprintf(&text, ",%d", t.Partition)
+			args[len(args)-1] += fmt.Sprintf(",%d", t.Partition)
 		default:
-			fmt.Fprintf(&text, " --topic %s:%d", t.Topic, t.Partition)
+			args = append(args, "--topic", fmt.Sprintf("%s:%d", t.Topic, t.Partition))
 		}
 		previous = t
 	}
-	return text.String()
+	return args
+}
+
+// topicText returns topicArgs for a message.
+func topicText(targets ...group.Target) string {
+	return phrase.Command{Args: topicArgs(targets...)}.String()
 }
 
 // partitionName matches TOPIC-N, the form in which partitions are printed.

@@ -22,32 +22,42 @@ type skipped []skipReason
 
 // skipReason is one skipped item and the reason for it.
 type skipReason struct {
-	what string
-	why  string
-	// partitions is empty if the whole item was skipped.
-	partitions []string
-	// isUnmirrored is set if the item was changed after all, but only in the sidecars.
-	isUnmirrored bool
+	What  string `json:"what"`            // What was skipped, as the text names it.
+	Group string `json:"group,omitempty"` // The group's id, if it concerns one.
+	// The partitions, unless it concerns all of `what`.
+	Partitions []namedPartition `json:"partitions,omitempty"`
+	Why        string           `json:"reason"` // Why, and what to do.
+	// Whether the change was made after all, but only in the sidecars: Kafka has not confirmed it.
+	IsUnmirrored bool `json:"unconfirmed,omitempty"`
+
+	// places names the partitions in the text.
+	places []string
 }
 
 // unmirroredHeading introduces the changes that the upstream cluster has not confirmed.
 const unmirroredHeading = "changed in the sidecars, but not confirmed by Kafka. The sidecars keep trying, " +
 	"and the change is lost if they all lose their disks first:"
 
-// add records a skipped group or other named item.
+// add records a skipped item.
 func (s *skipped) add(what string, why error) {
-	*s = append(*s, skipReason{what: what, why: why.Error()})
+	*s = append(*s, skipReason{What: what, Why: why.Error()})
+}
+
+// addGroup records a skipped group.
+func (s *skipped) addGroup(id string, why error) {
+	*s = append(*s, skipReason{What: phrase.Group(id), Group: id, Why: why.Error()})
 }
 
 // addUnmirrored records a group whose change the upstream cluster has not confirmed.
 func (s *skipped) addUnmirrored(id string, why error) {
-	*s = append(*s, skipReason{what: phrase.Group(id), why: why.Error(), isUnmirrored: true})
+	*s = append(*s, skipReason{What: phrase.Group(id), Group: id, Why: why.Error(), IsUnmirrored: true})
 }
 
 // addPartition records a skipped partition. Partitions of one group with the same reason share an entry.
 func (s *skipped) addPartition(p position, format string, args ...any) {
 	what := phrase.Group(p.Group)
 	why := phrase.Escape(fmt.Sprintf(format, args...))
+	partition := namedPartition{p.Topic, p.Partition}
 	where := phrase.Partition(p.Topic, p.Partition)
 	if p.fileLine != "" {
 		where += " (" + p.fileLine + ")"
@@ -55,15 +65,18 @@ func (s *skipped) addPartition(p position, format string, args ...any) {
 
 	// Groups are processed one after another, so only the last entries need to be searched.
 	for i, entry := range slices.Backward(*s) {
-		if entry.what != what {
+		if entry.What != what {
 			break
 		}
-		if entry.why == why && len(entry.partitions) > 0 {
-			(*s)[i].partitions = append(entry.partitions, where)
+		if entry.Why == why && len(entry.places) > 0 {
+			(*s)[i].places = append(entry.places, where)
+			(*s)[i].Partitions = append(entry.Partitions, partition)
 			return
 		}
 	}
-	*s = append(*s, skipReason{what: what, why: why, partitions: []string{where}})
+	*s = append(*s, skipReason{
+		What: what, Group: p.Group, Why: why, Partitions: []namedPartition{partition}, places: []string{where},
+	})
 }
 
 // err returns the error with which the subcommand ends, or nil if nothing was skipped.
@@ -95,15 +108,15 @@ func (s skipped) list(heading string) error {
 	var unchanged, unmirrored strings.Builder
 	for _, r := range s {
 		text := &unchanged
-		if r.isUnmirrored {
+		if r.IsUnmirrored {
 			text = &unmirrored
 		}
 
-		text.WriteString("\n  " + phrase.Escape(r.what))
-		if len(r.partitions) > 0 {
-			text.WriteString(" in " + strings.Join(r.partitions, ", "))
+		text.WriteString("\n  " + phrase.Escape(r.What))
+		if len(r.places) > 0 {
+			text.WriteString(" in " + strings.Join(r.places, ", "))
 		}
-		text.WriteString(": " + strings.ReplaceAll(r.why, "\n", "\n    "))
+		text.WriteString(": " + strings.ReplaceAll(r.Why, "\n", "\n    "))
 	}
 
 	var lists []string
@@ -124,7 +137,7 @@ func eachGroup(
 	for i, name := range names {
 		// In an outage, every group would otherwise wait for its own timeout.
 		if spentFailing > maxFailureTime {
-			skips.add(phrase.Group(name), errors.New("not attempted: earlier groups took too long to fail"))
+			skips.addGroup(name, errors.New("not attempted: earlier groups took too long to fail"))
 			continue
 		}
 
@@ -135,7 +148,7 @@ func eachGroup(
 			return errors.New("interrupted")
 		}
 		if err != nil {
-			skips.add(phrase.Group(name), err)
+			skips.addGroup(name, err)
 			spentFailing += time.Since(started)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
@@ -19,7 +18,7 @@ import (
 )
 
 // groupsUndo implements 'groups undo'.
-func groupsUndo(c *subcommand.Invocation) error {
+func groupsUndo(c *subcommand.Invocation, result *resetResult) error {
 	if len(c.Args) != 1 || c.String("to") == "" {
 		return c.UsageError("expected one GROUP argument and --to TIME")
 	}
@@ -30,6 +29,7 @@ func groupsUndo(c *subcommand.Invocation) error {
 		}
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
+	result.Time = then
 	q, err := parseHistoryQuery(c)
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func groupsUndo(c *subcommand.Invocation) error {
 	positions := func(ctx context.Context, client *sidecars.Client, skips *skipped) ([]position, error) {
 		return undoPositions(ctx, c, client, &q, then, skips)
 	}
-	return resetGroup(c, q.group, fromHistory, positions)
+	return resetGroup(c, q.group, fromHistory, result, positions)
 }
 
 // undoPositions returns a group's positions as of a time, and prints where they come from. It fails if there are none.
@@ -127,7 +127,7 @@ func (p *undoPlan) positions(q *historyQuery, skips *skipped) (wanted []position
 	}
 
 	for _, t := range q.topics.unmatched(partitions) {
-		skips.add(strings.TrimSpace(topicArgs(t)), errors.New("the group's history has no commits there"))
+		skips.add(topicText(t), errors.New("the group's history has no commits there"))
 	}
 	return wanted, unknown
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -56,12 +55,12 @@ func (p *undoPlan) reportUnrestored(c *subcommand.Invocation, id string, skips *
 	}
 
 	if len(inDeleted) > 0 {
-		skips.add(phrase.Group(id), fmt.Errorf("%s may have been recreated: the group's offsets there were deleted "+
+		skips.addGroup(id, fmt.Errorf("%s may have been recreated: the group's offsets there were deleted "+
 			"after that time, and its commits have no topic id. If only the offsets were deleted, run:\n%s",
 			phrase.ShortList(topicsOf(newPositions(inDeleted)), " and "), restoreCommand(c, inDeleted)))
 	}
 	if len(withoutOffset) > 0 {
-		skips.add(phrase.Group(id), p.noOffsetError(c, id, withoutOffset))
+		skips.addGroup(id, p.noOffsetError(c, id, withoutOffset))
 	}
 }
 
@@ -76,6 +75,6 @@ func (p *undoPlan) noOffsetError(c *subcommand.Invocation, id string, targets se
 	if slices.ContainsFunc(partitions, func(at group.Partition) bool { return p.offsets[at].state == compacted }) {
 		reason += "; compaction has removed the commit, if there was one"
 	}
-	return fmt.Errorf("%s. To read the whole log there, run:\noffset-sidecar groups seek%s --to earliest%s %s",
-		reason, topicArgs(targets...), remote.ExecuteFlags(c), phrase.GroupArgs(id))
+	return fmt.Errorf("%s. To read the whole log there, run:\n%s",
+		reason, c.AddNext("read_whole_log", seekCommand(c, id, targets, "earliest")))
 }

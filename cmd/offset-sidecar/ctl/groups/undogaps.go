@@ -7,7 +7,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // The sidecars' history has a gap wherever a group could have been reset in Kafka without their knowledge:
@@ -90,7 +89,7 @@ func (p *undoPlan) ignoreGaps(c *subcommand.Invocation) {
 		p.useSidecars(partition)
 	}
 	if len(gaps) > 0 {
-		phrase.Fprintf(c.Stderr, "warning: the sidecars' history does not cover that time in %s. "+
+		c.Warnf("the sidecars' history does not cover that time in %s. "+
 			"If the group had been rewound in Kafka, this plan can skip records.\n\n", listPartitions(gaps))
 	}
 }

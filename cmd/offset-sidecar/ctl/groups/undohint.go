@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
@@ -15,9 +14,9 @@ import (
 )
 
 // undoCommand returns the 'groups undo' that restores the offsets as of a time.
-func undoCommand(c *subcommand.Invocation, q *historyQuery, at time.Time) string {
-	return "offset-sidecar groups undo --to " + phrase.TimeArg(at) + topicArgs(q.topics...) +
-		remote.ExecuteFlags(c) + " " + phrase.GroupArgs(q.group)
+func undoCommand(c *subcommand.Invocation, q *historyQuery, at time.Time) subcommand.Step {
+	flags := append([]string{"--to", phrase.TimeArg(at)}, topicArgs(q.topics...)...)
+	return subcommand.Step{Command: changingCommand(c, "undo", q.group, flags...)}
 }
 
 // queryOf returns the query for exactly the changed partitions of one group. A wider undo would also rewind those that
@@ -52,14 +51,14 @@ func printUndo(
 	}
 
 	for _, id := range slices.Compact(created) {
-		phrase.Fprintf(c.Stdout, "To undo: offset-sidecar groups delete%s --execute %s\n",
-			remote.RepeatAddress(c), phrase.GroupArgs(id))
+		deletion := phrase.NewCommand("groups", "delete").With(remote.AddressArgs(c)...).With("--execute").ForGroups(id)
+		phrase.Fprintf(c.Stdout, "To undo: %s\n", c.AddUndo(subcommand.Step{Command: deletion}))
 	}
 	if len(replaced) > 0 {
 		if undoRestores(ctx, c, client, replaced, before) {
-			phrase.Fprintf(c.Stdout, "To undo: %s\n", undoCommand(c, queryOf(replaced), before))
+			phrase.Fprintf(c.Stdout, "To undo: %s\n", c.AddUndo(undoCommand(c, queryOf(replaced), before)))
 		} else {
-			phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, replaced))
+			phrase.Fprintf(c.Stdout, "To undo: %s\n", c.AddUndo(restoreCommand(c, replaced)))
 		}
 	}
 	printUndoOfFirstOffsets(c, firstOffsets)
@@ -101,19 +100,18 @@ func undoRestores(
 }
 
 // restoreCommand returns a command that contains the old offsets, and so needs no history.
-func restoreCommand(c *subcommand.Invocation, changes []change) string {
+func restoreCommand(c *subcommand.Invocation, changes []change) subcommand.Step {
 	if len(changes) == 1 {
-		return fmt.Sprintf("offset-sidecar groups seek --to %d%s%s %s", changes[0].oldOffset,
-			topicArgs(queryOf(changes).topics...), remote.ExecuteFlags(c), phrase.GroupArgs(changes[0].Group))
+		flags := append([]string{"--to", fmt.Sprint(changes[0].oldOffset)}, topicArgs(queryOf(changes).topics...)...)
+		return subcommand.Step{Command: changingCommand(c, "seek", changes[0].Group, flags...)}
 	}
 
-	var rows []string
+	step := subcommand.Step{Command: phrase.NewCommand("groups", "import").With(remote.ExecuteArgs(c)...).With("-")}
 	for _, done := range changes {
-		row := fmt.Sprintf("%s,%s,%d,%d", offsetfile.QuoteCSV(done.Group), done.Topic, done.Partition, done.oldOffset)
-		rows = append(rows, phrase.ShellQuote(row))
+		step.Input = append(step.Input, fmt.Sprintf("%s,%s,%d,%d",
+			offsetfile.QuoteCSV(done.Group), offsetfile.QuoteCSV(done.Topic), done.Partition, done.oldOffset))
 	}
-	printRows := `printf '%s\n' ` + strings.Join(rows, " ")
-	return printRows + " | offset-sidecar groups import" + remote.ExecuteFlags(c) + " -"
+	return step
 }
 
 // undoPoint returns a time for 'groups undo' that includes every earlier commit and no later change. The history has

@@ -74,7 +74,7 @@ func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
 	}
 
 	if _, oldest := p.ages(); oldest > time.Minute {
-		fmt.Fprintf(c.Stderr, "warning: Kafka may have later commits: %v\n\n", p.kafkaErr)
+		c.Warnf("Kafka may have later commits: %v\n\n", p.kafkaErr)
 	}
 }
 
@@ -88,7 +88,7 @@ func (p *undoPlan) warnOfUnverifiedTopics(c *subcommand.Invocation) {
 	}
 
 	if len(unverified) > 0 {
-		phrase.Fprintf(c.Stderr, "warning: these commits have no topic id; "+
+		c.Warnf("these commits have no topic id; "+
 			"check that %s has not been recreated since.\n\n", strings.Join(slices.Compact(unverified), ", "))
 	}
 }
@@ -118,7 +118,7 @@ func listPartitions(partitions []group.Partition) string {
 func (p *undoPlan) noOffsetsError(c *subcommand.Invocation, q *historyQuery, unknown []string) error {
 	var selected, where string
 	if len(q.topics) > 0 {
-		selected = " for" + phrase.Escape(topicArgs(q.topics...))
+		selected = " for " + topicText(q.topics...)
 	}
 	if len(unknown) > 0 {
 		where = " in " + phrase.ShortList(unknown, " and ")
@@ -156,8 +156,8 @@ func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
 		text = "It has no commits there."
 	}
 
-	sourceArg := remote.RepeatFlags(c, "source")
-	usesBothHistories := sourceArg == "" && p.local != nil
+	sourceArgs := remote.SetFlags(c, "source")
+	usesBothHistories := len(sourceArgs) == 0 && p.local != nil
 	mentionsKafka := len(p.partitionsIn(compacted)) > 0
 	if p.kafkaErr != nil {
 		text += "\n" + p.kafkaErr.Error()
@@ -165,8 +165,8 @@ func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
 		text += " Kafka's history is no more complete."
 	}
 
-	return text + "\nTo list the commits that are left: offset-sidecar groups history --since " +
-		phrase.TimeArg(p.then) + sourceArg + remote.RepeatAddress(c) + " " + phrase.GroupArgs(c.Args[0])
+	flags := append([]string{"--since", phrase.TimeArg(p.then)}, sourceArgs...)
+	return text + "\nTo list the commits that are left: " + readingCommand(c, "history", c.Args[0], flags...).String()
 }
 
 // whyHistoryIsShort returns the likeliest reason why the history does not reach back to the plan's time.

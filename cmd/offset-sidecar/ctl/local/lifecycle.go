@@ -14,8 +14,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/status"
 	"github.com/urfave/cli/v2"
 )
 
@@ -32,21 +34,21 @@ func Wait(p *subcommand.Program) *cli.Command {
 	}}
 	return p.NewCommand("wait",
 		"wait until the local sidecar is ready; use it before starting an application or as a health check",
-		wait, subcommand.Flags("run", "http"), timeout)
+		wait, subcommand.Flags("run", "http", "admin"), timeout)
 }
 
 // Shutdown returns the 'shutdown' subcommand.
 func Shutdown(p *subcommand.Program) *cli.Command {
 	return p.NewCommand("shutdown",
 		"stop the local sidecar gracefully, like SIGTERM, and wait for it to exit",
-		shutdown, subcommand.Flags("run", "admin"))
+		shutdown, subcommand.Flags("run", "admin"), subcommand.OutputFlag)
 }
 
 // Handover returns the 'handover' subcommand.
 func Handover(p *subcommand.Program) *cli.Command {
 	c := p.NewCommand("handover [GROUP…]",
 		"make the local sidecar step down; with GROUP, migrate groups to the upstream cluster",
-		handover, subcommand.Flags("run", "admin"), audit.Flags(), remote.BootstrapFlag)
+		handover, subcommand.Flags("run", "admin"), audit.Flags(), remote.BootstrapFlag, subcommand.OutputFlag)
 	c.Description = "Without GROUP, the local sidecar steps down: it gives up its leadership and its vote " +
 		"until it restarts,\n" +
 		"but keeps serving its clients. Use this in a preStop hook.\n\n" +
@@ -84,8 +86,12 @@ func wait(c *subcommand.Invocation) error {
 }
 
 // readinessCheck returns a function that checks whether the sidecar is ready. In the container image it uses the
-// container's socket, unless --http is set.
+// container's socket, unless --http or --admin is set.
 func readinessCheck(c *subcommand.Invocation) (func(context.Context) error, error) {
+	if c.IsSet("admin") {
+		return adminReadinessCheck(c)
+	}
+
 	addr, addrErr := healthAddr(c)
 	checkHTTP := func(ctx context.Context) error {
 		if addrErr != nil {
@@ -116,6 +122,27 @@ func readinessCheck(c *subcommand.Invocation) (func(context.Context) error, erro
 		}
 		return err
 	}, nil
+}
+
+// adminReadinessCheck is readinessCheck for --admin. That port has no /readyz, but its status shows the same.
+func adminReadinessCheck(c *subcommand.Invocation) (func(context.Context) error, error) {
+	if c.IsSet("http") {
+		return nil, c.UsageError("--admin contradicts --http; remove one of them")
+	}
+	addr, err := remote.AdminAddr(c)
+
+	return func(context.Context) error {
+		var s status.Sidecar
+		response, err := remote.GetAt(c.Net, addr, "/status")
+		if err == nil {
+			err = response.Decode(&s)
+		}
+		if err == nil && !s.IsReady(settings.IsTrue(s.Settings["strict-ready"])) {
+			err = fmt.Errorf("the sidecar at --admin %s is not ready; see %s",
+				addr, phrase.NewCommand("status", "--admin", addr).Inline())
+		}
+		return err
+	}, err
 }
 
 // healthAddr returns the address to dial for the configured --http.
@@ -150,19 +177,18 @@ func checkReady(ctx context.Context, transport *http.Transport, addr string) err
 }
 
 // shutdown implements 'shutdown'. The sidecar responds once it has stopped.
-func shutdown(c *subcommand.Invocation) error { return remote.Post(c, "/shutdown") }
+func shutdown(c *subcommand.Invocation) error { return act(c, "/shutdown", nil) }
 
 // handover migrates the named groups upstream. Without arguments, it makes the local sidecar step down.
 func handover(c *subcommand.Invocation) error {
-	switch {
-	case len(c.Args) > 0 && c.IsSet("admin"):
-		return exit.UsageError(errors.New(
-			"--admin cannot be used with GROUP; set --bootstrap to the --listen address of any sidecar in the cluster"))
-	case len(c.Args) > 0:
+	if len(c.Args) > 0 {
 		return migrate.To(c, sidecars.OwnerUpstream)
-	case c.Bool("execute") || c.IsSet("bootstrap"):
-		return c.UsageError("--execute and --bootstrap require a GROUP to migrate to the upstream cluster; " +
+	}
+
+	var usageErr error
+	if c.Bool("execute") || c.IsSet("bootstrap") {
+		usageErr = c.UsageError("--execute and --bootstrap require a GROUP to migrate to the upstream cluster; " +
 			"omit them to make this sidecar step down")
 	}
-	return remote.Post(c, "/handover")
+	return act(c, "/handover", usageErr)
 }

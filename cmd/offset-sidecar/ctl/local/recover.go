@@ -13,15 +13,15 @@ import (
 
 // SurvivorStatus describes a data directory in the output of 'recover'.
 type SurvivorStatus struct {
-	DataDir      string     `json:"data_dir"`
-	NodeID       string     `json:"node_id"`
-	ClusterID    string     `json:"cluster_id"`
-	Recovered    uint64     `json:"recovered"` // number of earlier recoveries
-	LastTerm     uint64     `json:"last_term"`
-	LastIndex    uint64     `json:"last_index"`
+	DataDir      string     `json:"data_dir"`      // the data directory
+	NodeID       string     `json:"node_id"`       // the id of its sidecar
+	ClusterID    string     `json:"cluster_id"`    // the id of its cluster
+	Recovered    uint64     `json:"recovered"`     // number of earlier recoveries
+	LastTerm     uint64     `json:"last_term"`     // the raft term of its last entry
+	LastIndex    uint64     `json:"last_index"`    // the index of that entry
 	MissingSince *time.Time `json:"missing_since"` // later commits may be lost; null if there are no commits
-	Voters       []string   `json:"voters"`
-	Others       []string   `json:"others"` // standbys
+	Voters       []string   `json:"voters"`        // the ids of the voters that it knows
+	Others       []string   `json:"others"`        // the ids of the standbys
 }
 
 func survivorStatus(s replicate.Survivor) SurvivorStatus {
@@ -50,19 +50,23 @@ func survivorStatus(s replicate.Survivor) SurvivorStatus {
 
 // Recover implements 'recover', which turns one survivor's data directory into a cluster of one after the other voters
 // are permanently lost. It prints what may be lost before it changes anything.
-func Recover(c *subcommand.Invocation) error {
-	output, err := subcommand.OutputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+func Recover(c *subcommand.Invocation) error { return subcommand.WithResult(recoverSurvivor)(c) }
+
+// recoverResult is the JSON output of 'recover'. It lacks the status if the data directory cannot be read.
+type recoverResult struct {
+	subcommand.Outcome
+	*SurvivorStatus
+}
+
+func recoverSurvivor(c *subcommand.Invocation, result *recoverResult) error {
 	config, err := c.Config("run")
 	if err != nil {
 		return err
 	}
 	execute := c.Bool("execute")
 	show := func(s replicate.Survivor) error {
-		status := survivorStatus(s)
-		return c.Show(output, status, func(w io.Writer) error { return writeSurvivor(w, &status, execute, time.Now()) })
+		result.SurvivorStatus = new(survivorStatus(s))
+		return writeSurvivor(c.Stdout, result.SurvivorStatus, execute, time.Now())
 	}
 	if !execute {
 		found, err := replicate.Inspect(config.DataDir)
@@ -75,10 +79,8 @@ func Recover(c *subcommand.Invocation) error {
 	if err := replicate.Recover(config.DataDir, show); err != nil {
 		return fmt.Errorf("--data-dir: %w", err)
 	}
-	if output == "table" {
-		phrase.Fprintf(c.Stdout,
-			"Done. Start this sidecar, then start the others with empty data directories so that they join it.\n")
-	}
+	phrase.Fprintf(c.Stdout,
+		"Done. Start this sidecar, then start the others with empty data directories so that they join it.\n")
 	return nil
 }
 

@@ -1,11 +1,9 @@
 package migrate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -44,9 +42,6 @@ func adopt(c *subcommand.Invocation) error {
 	if c.IsSet("check") {
 		return checks.AdoptCheck(c)
 	}
-	if _, err := subcommand.OutputFormat(c, "table", "json"); err != nil {
-		return err
-	}
 	if c.IsSet("admin") {
 		phrase.Fprintf(c.Stderr, "warning: --admin does not choose the sidecars that adopt a group; "+
 			"set --bootstrap to the --listen address of one of them\n")
@@ -57,13 +52,22 @@ func adopt(c *subcommand.Invocation) error {
 // To migrates the groups in the arguments to sidecars.OwnerSidecars or sidecars.OwnerUpstream, and waits for the result.
 // It works through any sidecar of the cluster.
 func To(c *subcommand.Invocation, to string) error {
-	if len(c.Args) == 0 {
+	m := &migration{c: c, to: to, result: newResult(c.Args)}
+	return c.Report(&m.result, !c.Bool("execute"), m.run)
+}
+
+func (m *migration) run() error {
+	c := m.c
+	switch {
+	case len(c.Args) == 0:
 		return c.UsageError("expected at least one GROUP argument")
+	case m.to == sidecars.OwnerUpstream && c.IsSet("admin"):
+		return exit.UsageError(errors.New(
+			"--admin cannot be used with GROUP; set --bootstrap to the --listen address of any sidecar in the cluster"))
 	}
-	m := &migration{c: c, to: to}
 	m.groups = slices.DeleteFunc(slices.Clone(c.Args), func(id string) bool { return id == "" })
 	if len(m.groups) < len(c.Args) {
-		m.refused = errEmptyGroupID
+		m.refuse("", errEmptyGroupID)
 	}
 	if len(m.groups) == 0 {
 		return m.refused
@@ -77,7 +81,7 @@ func To(c *subcommand.Invocation, to string) error {
 	defer client.Close()
 	m.client = client
 	var notices map[string]string
-	if to == sidecars.OwnerSidecars {
+	if m.to == sidecars.OwnerSidecars {
 		if notices, err = m.checkAdoptable(ctx); err != nil {
 			return err
 		}
@@ -87,17 +91,17 @@ func To(c *subcommand.Invocation, to string) error {
 		mode = sidecars.CarryOut
 	}
 	if len(m.groups) > 0 {
-		m.update(client.Migrate(ctx, to, m.groups, mode))
+		m.update(client.Migrate(ctx, m.to, m.groups, mode))
 	}
 	if c.Bool("execute") {
 		m.record(ctx)
 	}
-	if to == sidecars.OwnerUpstream { // only now, so that a hanging broker cannot delay cancelling an adoption
+	if m.to == sidecars.OwnerUpstream { // only now, so that a hanging broker cannot delay cancelling an adoption
 		notices = m.findUnusedGroups(ctx)
 	}
 	for _, id := range m.groups {
 		if notices[id] != "" {
-			phrase.Fprintf(c.Stderr, "%s\n", notices[id])
+			m.notify(id, notices[id])
 		}
 	}
 	m.printWhoStops(ctx)
@@ -113,11 +117,23 @@ type migration struct {
 	owners  sidecars.Owners // each one's owner or migration state
 	unused  map[string]bool // groups of a handover that the sidecars do not know
 	refused error           // why groups were refused; the remaining ones still migrate
+	result  result
 }
 
 // update applies a result of Migrate, which omits the groups that it refuses.
 func (m *migration) update(owners sidecars.Owners, refused error) {
-	m.owners, m.refused = owners, errors.Join(m.refused, refused)
+	m.owners = owners
+	m.refused = errors.Join(m.refused, refused)
+	for _, id := range m.groups {
+		g := m.result.of(id)
+		if state, isAccepted := owners[id]; isAccepted {
+			g.Owner = state.Home
+			g.WaitsFor = state.WaitsFor
+		} else if refused != nil {
+			g.Error = sidecars.ErrorFor(id, refused).Error()
+		}
+	}
+
 	m.groups = slices.DeleteFunc(m.groups, func(id string) bool {
 		_, accepted := owners[id]
 		return !accepted
@@ -153,7 +169,6 @@ func (m *migration) follow(ctx context.Context) error {
 	if m.to == sidecars.OwnerUpstream {
 		origin, originName = sidecars.OwnerSidecars, "the sidecars"
 	}
-	out := newMigrationOutput(m.c)
 	reported := sidecars.Owners{}
 	heldUpSince := time.Now()
 	hinted := false
@@ -167,17 +182,17 @@ func (m *migration) follow(ctx context.Context) error {
 					phrase.Group(id), originName)
 			}
 			reported[id] = m.owners[id]
-			phrase.Fprintf(out.progress, "%s: %s\n", id, m.describe(id))
+			phrase.Fprintf(m.c.Stdout, "%s: %s\n", id, m.describe(id))
 		}
 		pending := slices.DeleteFunc(slices.Clone(m.groups), func(id string) bool { return m.owners[id].Home == m.to })
 		if !m.c.Bool("execute") {
-			phrase.Fprintf(out.progress, "%s\n", subcommand.DryRunNotice(len(pending) > 0))
+			phrase.Fprintf(m.c.Stdout, "%s\n", subcommand.DryRunNotice(len(pending) > 0))
 		} else if len(pending) == 0 {
 			m.printWarnings(ctx)
 			m.printUndo()
 		}
 		if !m.c.Bool("execute") || len(pending) == 0 {
-			return cmp.Or(out.finish(m.groups, m.owners), exit.PartialError(m.refused))
+			return exit.PartialError(m.refused)
 		}
 		if !slices.ContainsFunc(pending, m.waitsForMembers) {
 			heldUpSince = time.Now()
@@ -187,7 +202,7 @@ func (m *migration) follow(ctx context.Context) error {
 				"Consumers that use the sidecars get no partitions until the migration finishes. "+
 					"Stop any member that connects directly, or reconnect it through a sidecar. "+
 					"'offset-sidecar groups explain GROUP' shows other causes, such as a missing ACL. "+
-					"To cancel, run 'offset-sidecar handover --execute %s'.\n", phrase.GroupArgs(pending...))
+					"To cancel, run %s.\n", phrase.NewCommand("handover", "--execute").ForGroups(pending...).Inline())
 		}
 		select {
 		case <-ctx.Done():
@@ -207,8 +222,8 @@ func (m *migration) follow(ctx context.Context) error {
 // printUndo prints the command for the opposite migration.
 func (m *migration) printUndo() {
 	opposite := map[string]string{sidecars.OwnerSidecars: "handover", sidecars.OwnerUpstream: "adopt"}[m.to]
-	phrase.Fprintf(m.c.Stderr, "To undo: offset-sidecar %s%s %s\n",
-		opposite, remote.ExecuteFlags(m.c), phrase.GroupArgs(m.groups...))
+	phrase.Fprintf(m.c.Stderr, "To undo: %s\n",
+		phrase.NewCommand(opposite).With(remote.ExecuteArgs(m.c)...).ForGroups(m.groups...))
 }
 
 // printWarnings names the groups whose last migration did not copy all of their configuration.
@@ -216,41 +231,9 @@ func (m *migration) printWarnings(ctx context.Context) {
 	warnings := m.client.MigrationWarnings(ctx, m.groups)
 	for _, id := range m.groups {
 		if warnings[id] != "" {
-			phrase.Fprintf(m.c.Stderr, "warning: group %s: %s\n", phrase.Group(id), warnings[id])
+			m.notify(id, fmt.Sprintf("warning: group %s: %s", phrase.Group(id), warnings[id]))
 		}
 	}
-}
-
-// GroupOwner is an element of the JSON output of 'adopt'. The keys mean the same as in a group's report.
-type GroupOwner struct {
-	Group    string `json:"group"`
-	Owner    string `json:"home"`
-	WaitsFor string `json:"awaits,omitempty"`
-}
-
-// migrationOutput prints a migration in the format that --output selects.
-type migrationOutput struct {
-	c        *subcommand.Invocation
-	format   string
-	progress io.Writer // stderr if stdout is reserved for JSON
-}
-
-func newMigrationOutput(c *subcommand.Invocation) migrationOutput {
-	out := migrationOutput{c: c, format: c.String("output"), progress: c.Stdout}
-	if out.format == "json" {
-		out.progress = c.Stderr
-	}
-	return out
-}
-
-// finish prints the groups' final owners if the format is JSON. Otherwise the progress already shows them.
-func (out migrationOutput) finish(groups []string, owners sidecars.Owners) error {
-	var all []GroupOwner
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(groups))) {
-		o := owners[id]
-		all = append(all, GroupOwner{Group: id, Owner: o.Home, WaitsFor: o.WaitsFor})
-	}
-	return out.c.Show(out.format, all, func(io.Writer) error { return nil })
 }
 
 // describe returns the text to print for a group. An unknown group may be mistyped, so it must not look migrated.

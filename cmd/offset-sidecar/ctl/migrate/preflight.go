@@ -37,15 +37,14 @@ func (m *migration) checkAdoptable(ctx context.Context) (notices map[string]stri
 	m.groups = slices.DeleteFunc(m.groups, func(id string) bool {
 		group, known := listed[id]
 		if kind := group.ProtocolType; checks.IsUpstreamOnly(kind) {
-			m.refused = errors.Join(m.refused,
-				fmt.Errorf("group %s: %s", phrase.Group(id), checks.UpstreamOnlyReason(kind)))
+			m.refuse(id, fmt.Errorf("group %s: %s", phrase.Group(id), checks.UpstreamOnlyReason(kind)))
 			return true
 		}
 		if !known {
 			notice, ok := m.checkUnusedGroup(ctx, id, listed, complete)
 			if !ok {
-				phrase.Fprintf(m.c.Stderr, "%s: %s\n", id, notice) // at once, because the migration may take long
-				m.refused = errors.Join(m.refused, fmt.Errorf("group %s is not ready to be migrated", phrase.Group(id)))
+				m.notify(id, id+": "+notice) // at once, because the migration may take long
+				m.refuse(id, fmt.Errorf("group %s is not ready to be migrated", phrase.Group(id)))
 				return true
 			}
 			notices[id] = notice
@@ -96,7 +95,7 @@ func (m *migration) findUnusedGroups(ctx context.Context) (notices map[string]st
 		default:
 			m.unused[id] = true
 			if described, err := lookup.Describe(ctx, m.client.Kafka.Raw, id); err == nil && described.Type == api.NoGroup {
-				m.refused = errors.Join(m.refused, fmt.Errorf("group %s exists nowhere; check its spelling", phrase.Group(id)))
+				m.refuse(id, fmt.Errorf("group %s exists nowhere; check its spelling", phrase.Group(id)))
 			}
 			notices[id] = unusedNotice(id) + phrase.DidYouMean(id, listed.Groups())
 		}

@@ -22,7 +22,7 @@ func (m *migration) printWhoStops(ctx context.Context) {
 			continue
 		}
 		for _, line := range whoStops(m.client.OptionalReport(ctx, id)) {
-			phrase.Fprintf(m.c.Stderr, "%s\n", line)
+			m.notify(id, line)
 		}
 	}
 }

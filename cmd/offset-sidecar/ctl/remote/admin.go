@@ -71,7 +71,7 @@ type Response struct {
 
 // Get fetches route from the sidecar at --admin.
 func Get(c *subcommand.Invocation, route string) (Response, error) {
-	addr, err := adminAddr(c)
+	addr, err := AdminAddr(c)
 	if err != nil {
 		return Response{}, err
 	}
@@ -105,8 +105,8 @@ func asYAML(body []byte) ([]byte, error) {
 	return yaml.Marshal(&document)
 }
 
-// adminAddr returns the address of the running sidecar's admin API.
-func adminAddr(c *subcommand.Invocation) (string, error) {
+// AdminAddr returns the address of the running sidecar's admin API.
+func AdminAddr(c *subcommand.Invocation) (string, error) {
 	config, err := c.LoadSettings("run")
 	if err != nil {
 		return "", err
@@ -170,33 +170,32 @@ func WrongPortError(from hostnet.Host, flag, addr string, err error) error {
 		flag, addr, actual, flag, settings.DefaultOf(strings.TrimPrefix(flag, "--")), err)
 }
 
-// Post sends a POST request to the admin API and prints the response.
-func Post(c *subcommand.Invocation, route string) error {
-	addr, err := adminAddr(c)
+// Post sends a POST request to the admin API and returns the response, which is a message for the user.
+func Post(c *subcommand.Invocation, route string) (string, error) {
+	addr, err := AdminAddr(c)
 	if err != nil {
-		return err
+		return "", err
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+addr+route, nil)
 	if err != nil {
-		return err
+		return "", err
 	}
 	req.Header.Set(admin.ActionHeader, c.Command.Name)
 	req.Header.Set("User-Agent", c.CommandPath())
 	resp, err := admin.DirectTransport(c.Net).RoundTrip(req)
 	switch {
 	case ctx.Err() != nil:
-		return errors.New("interrupted; the sidecar continues the operation")
+		return "", errors.New("interrupted; the sidecar continues the operation")
 	case err != nil:
-		return adminError(c.Net, addr, err)
+		return "", adminError(c.Net, addr, err)
 	}
 	body, err := admin.ReadResponse(resp)
 	if err != nil {
-		return adminError(c.Net, addr, err)
+		return "", adminError(c.Net, addr, err)
 	}
-	phrase.Fprintf(c.Stdout, "%s\n", strings.TrimSpace(string(body)))
-	return nil
+	return strings.TrimSpace(string(body)), nil
 }
 
 // ResponseOf encodes value as the admin API does.

@@ -85,7 +85,7 @@ func (k *Kafka) DeleteGroup(ctx context.Context, id string) error {
 // WithUpstreamMembersHint adds the likely cause to a coordinator error, which must end in a full stop as kerr's do.
 func WithUpstreamMembersHint(err error, group string) error {
 	return fmt.Errorf("%w A sidecar returns this error while the upstream cluster is unreachable or the group has "+
-		"members upstream; check with 'offset-sidecar adopt --check %s'", err, phrase.ShellQuote(group))
+		"members upstream; check with %s", err, phrase.NewCommand("adopt", "--check", group).Inline())
 }
 
 // Member is a member of a consumer group.

@@ -208,36 +208,3 @@ func (k *Kafka) WrapErr(what string, err error) error {
 	}
 	return fmt.Errorf("%s: %s: %w", k.Label, phrase.Escape(what), err)
 }
-
-// AddressArgs returns the arguments that make a suggested command reach the same cluster.
-func AddressArgs(c *subcommand.Invocation) (args []string) {
-	for _, name := range []string{"config", "admin", "bootstrap", "command-config"} {
-		if c.IsSet(name) {
-			args = append(args, "--"+name, c.String(name))
-		}
-	}
-	return args
-}
-
-// RepeatAddress returns the flags that make a suggested command reach the same cluster.
-func RepeatAddress(c *subcommand.Invocation) string {
-	return RepeatFlags(c, "config", "admin", "bootstrap", "command-config")
-}
-
-// RepeatFlags returns those of the named flags that are set, for a suggested command. Each starts with a space.
-func RepeatFlags(c *subcommand.Invocation, names ...string) (text string) {
-	for _, name := range names {
-		if c.IsSet(name) {
-			text += " --" + name + " " + phrase.ShellQuote(c.String(name))
-		}
-	}
-	return text
-}
-
-// ExecuteFlags returns the flags that execute a suggested command in the same cluster and manner as c.
-func ExecuteFlags(c *subcommand.Invocation) string {
-	if c.Bool("live") {
-		return RepeatAddress(c) + " --live --execute"
-	}
-	return RepeatAddress(c) + " --execute"
-}

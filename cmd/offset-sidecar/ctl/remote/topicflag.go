@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/urfave/cli/v2"
 )
 
@@ -22,6 +23,9 @@ func TopicFlag(verb, defaultText string) cli.Flag {
 // SelectedTopics returns the topics and partitions that TopicFlag names.
 func SelectedTopics(c *subcommand.Invocation) (selected []group.Target, err error) {
 	for _, text := range *c.Generic("topic").(*subcommand.Values) {
+		if err := phrase.CheckFilledIn(text); err != nil {
+			return nil, c.UsageError("--topic: " + err.Error())
+		}
 		targets, err := parseTopic(text)
 		if err != nil {
 			return nil, c.UsageError(fmt.Sprintf("--topic %q %v", text, err))

@@ -13,13 +13,21 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // The methods in this file return a group's state, whose Control is never nil. Their error is a [Refusal], or wraps
 // [ErrNotServed], or else is an [Unavailable].
 
-// Refusal is the sidecars' decision, which a retry does not change. It wraps a Kafka error code.
+// maxCommandBytes leaves space for the request's header.
+const maxCommandBytes = wire.MaxCommand - 1024
+
+// ErrOutdated is the Code of the [Refusal] to command a sidecar that would treat members differently than a plan says.
+var ErrOutdated = errors.New("the active sidecar is older than 0.8.0; upgrade all sidecars to 0.8.0 first, " +
+	"or use that sidecar's own binary")
+
+// Refusal is a decision that a retry does not change. Its Code is a Kafka error code, or [ErrOutdated].
 type Refusal struct {
 	Code   error
 	reason string
@@ -72,8 +80,8 @@ func (c *Client) Execute(
 ) (*group.Description, error) {
 	state, err := retryUntil(ctx, deadline, func() (*group.Description, error) { return c.Send(ctx, id, cmd, CarryOut) })
 	if err != nil && !IsRefusal(err) {
-		err = fmt.Errorf("%w; the %s may have been accepted: check 'offset-sidecar groups describe %s'",
-			err, cmd.Action, phrase.GroupArgs(id))
+		err = fmt.Errorf("%w; the %s may have been accepted: check %s",
+			err, cmd.Action, phrase.NewCommand("groups", "describe").ForGroups(id).Inline())
 	}
 	return state, err
 }
@@ -83,7 +91,11 @@ func (c *Client) Send(ctx context.Context, id string, cmd *group.Command, mode M
 	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
 	defer cancel()
 
-	r, err := c.ask(ctx, command.ControlRequest(id, cmd, mode == ValidateOnly))
+	req := command.ControlRequest(id, cmd, mode == ValidateOnly)
+	if len(req.AppendTo(nil)) > maxCommandBytes {
+		return nil, Refusal{kerr.MessageTooLarge, "too many partitions for one command; select some topics with --topic"}
+	}
+	r, err := c.ask(ctx, req)
 	if errors.Is(err, ErrNotServed) {
 		return nil, err
 	}
@@ -95,6 +107,11 @@ func (c *Client) Send(ctx context.Context, id string, cmd *group.Command, mode M
 	label := c.Kafka.Label
 	switch {
 	case r.code == nil && json.Unmarshal([]byte(r.text), &state) == nil:
+		// The response to a command that is only recorded is empty.
+		isDescription := cmd == nil || !cmd.Action.IsRecordOnly()
+		if isDescription && !state.KnowsFrameworks {
+			return nil, Refusal{Code: ErrOutdated}
+		}
 		state.Control = cmp.Or(state.Control, &group.Control{})
 		return &state, nil
 	case kerr.IsRetriable(r.code) && r.text != "":

@@ -22,21 +22,32 @@ type Ownership = command.Ownership
 // Owners has the Ownership of groups.
 type Owners map[string]Ownership
 
-// GroupError is why the sidecars refuse to migrate one group. It wraps a [Refusal].
-type GroupError struct {
-	Group string
-	Err   error
+// groupError is why the sidecars refuse to migrate one group.
+type groupError struct {
+	error
+	group string
 }
 
-func (e GroupError) Error() string { return e.Err.Error() }
-func (e GroupError) Unwrap() error { return e.Err }
+func (e groupError) Unwrap() error { return e.error }
+
+// ErrorFor returns the part of an error from [Client.Migrate] that concerns one group.
+func ErrorFor(id string, refused error) error {
+	if joined, isJoined := refused.(interface{ Unwrap() []error }); isJoined {
+		for _, err := range joined.Unwrap() {
+			if own, ok := errors.AsType[groupError](err); ok && own.group == id {
+				return own
+			}
+		}
+	}
+	return refused
+}
 
 // Owners asks who owns groups, with a dry run of their adoption.
 func (c *Client) Owners(ctx context.Context, ids ...string) (Owners, error) {
 	return c.Migrate(ctx, OwnerSidecars, ids, ValidateOnly)
 }
 
-// Migrate starts migrating groups to an owner, and returns their states. The error joins a [GroupError] for each refused
+// Migrate starts migrating groups to an owner, and returns their states. The error has a [Refusal] for each refused
 // group, and the map still has the others.
 func (c *Client) Migrate(ctx context.Context, to string, ids []string, mode Mode) (owners Owners, refused error) {
 	response, err := command.HomesRequest(to, ids, mode == ValidateOnly).RequestWith(ctx, c.Kafka.Raw)
@@ -48,13 +59,14 @@ func (c *Client) Migrate(ctx context.Context, to string, ids []string, mode Mode
 	}
 
 	owners = Owners{}
+	var refusals []error
 	for _, r := range repliesOf(response) {
 		if r.isKafkaRejection() {
 			return nil, fmt.Errorf("%s is a Kafka broker, not a sidecar; set --bootstrap to a sidecar's --listen address",
 				c.Kafka.Label)
 		}
 		if r.code != nil {
-			refused = errors.Join(refused, GroupError{r.group, c.Kafka.WrapErr("group "+r.group, Refusal{r.code, r.text})})
+			refusals = append(refusals, groupError{c.Kafka.WrapErr("group "+r.group, Refusal{r.code, r.text}), r.group})
 			continue
 		}
 
@@ -65,7 +77,7 @@ func (c *Client) Migrate(ctx context.Context, to string, ids []string, mode Mode
 		}
 		owners[r.group] = state
 	}
-	return owners, refused
+	return owners, errors.Join(refusals...)
 }
 
 // MigrationWarnings returns, by group, what the last migration has not copied of its configuration. It returns none
