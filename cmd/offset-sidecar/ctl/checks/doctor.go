@@ -43,16 +43,16 @@ var errChecksFailed = errors.New("one or more checks failed")
 
 // Finding is one line of output of 'offset-sidecar doctor'.
 type Finding struct {
-	Check  string `json:"check"`
-	Result string `json:"result"` // ok, warn or fail
-	Text   string `json:"text"`
-	Fix    string `json:"fix,omitempty"`
+	Check  string `json:"check"`         // what was checked
+	Result string `json:"result"`        // ok, warn or fail
+	Text   string `json:"text"`          // what was found
+	Fix    string `json:"fix,omitempty"` // what to do about it
 }
 
 // Diagnosis is the complete result of 'offset-sidecar doctor'.
 type Diagnosis struct {
-	OK       bool      `json:"ok"` // nothing failed
-	Findings []Finding `json:"findings"`
+	OK       bool      `json:"ok"`       // whether no check has failed
+	Findings []Finding `json:"findings"` // the result of each check
 }
 
 // doctor checks the prerequisites of a sidecar with a given configuration, whether or not it is running.

@@ -48,19 +48,19 @@ func peekCommand(p *subcommand.Program) *cli.Command {
 // peekResult is the output of 'groups peek'.
 type peekResult struct {
 	Group      string             `json:"group"`
-	Partitions []*peekedPartition `json:"partitions"`
+	Partitions []*peekedPartition `json:"partitions"`        // the partitions that were read
 	Omitted    []string           `json:"omitted,omitempty"` // other partitions with lag, as values of --topic
 }
 
 // peekedPartition is one partition of a peekResult.
 type peekedPartition struct {
 	peek.Page
-	// Committed is noOffset if the group has none.
+	// Committed is the group's offset, or -1 if it has none.
 	Committed int64 `json:"committed"`
-	// Status is empty unless the partition is paused or not advancing.
+	// Status is paused, waiting, stalled or uncommitted. It is empty if the partition is advancing.
 	Status string `json:"status,omitempty"`
-	Error  string `json:"error,omitempty"`
-	// Full replaces Page.Records in JSON.
+	Error  string `json:"error,omitempty"` // why reading has failed; Full then has what was read before
+	// Full has the records that were read. It replaces those of [peek.Page] in JSON.
 	Full []peek.FullRecord `json:"records"`
 
 	// wanted is the offset to start at. The page starts later if that record has been deleted.
