@@ -14,7 +14,8 @@
 // --check, list and explain fail for a status that means trouble (check.go).
 //
 // History (history.go) merges the sidecars' commits with Kafka's (historyread.go, kafkahistory.go). It lists operators'
-// changes (historyevents.go), and points out the last likely mistake (historyhint.go).
+// changes and releases (historyevents.go) in a period (historyperiod.go), and points out the last likely mistake
+// (historyhint.go).
 //
 // Peek (peek.go) chooses partitions (peekselect.go) and prints their records (peekoutput.go).
 //

@@ -61,14 +61,13 @@ func readEvents(c *subcommand.Invocation, q *historyQuery, period historyPeriod)
 		return &history.CommitHistory, nil
 	}
 
-	// The sidecars serve no history for a group without commits, but its report has the events and releases.
-	recorded := &lag.CommitHistory{Group: q.group, Now: time.Now()}
+	// The sidecars serve no history for a group without commits, but its report has the events.
+	recorded := &lag.CommitHistory{}
 	if q.source != sourceKafka {
 		r := reportOrNothing(c)
 		recorded.AddEvents(r.Events)
-		recorded.SuggestUndos(remote.AddressArgs(c))
 	}
-	hasEvents := len(recorded.Events)+len(recorded.Releases) > 0
+	hasEvents := len(recorded.Events) > 0
 	recorded.Filter(period.since, q.topics...)
 	recorded.EndAt(period.until)
 
@@ -82,7 +81,6 @@ func readEvents(c *subcommand.Invocation, q *historyQuery, period historyPeriod)
 			"but no names or reasons; omit --events to see every rewind")
 	}
 	history.Events = recorded.Events
-	history.Releases = recorded.Releases
 	return &history.CommitHistory, nil
 }
 
