@@ -154,17 +154,22 @@ func describeOpenTxns(ctx context.Context, upstream api.Upstream, partition int3
 	if listed == nil || len(listed.TransactionStates) == 0 {
 		return nil, err
 	}
-	describe := kmsg.NewPtrDescribeTransactionsRequest()
-	for _, t := range listed.TransactionStates[:min(len(listed.TransactionStates), maxDescribedTxns)] {
-		describe.TransactionalIDs = append(describe.TransactionalIDs, t.TransactionalID)
+
+	var described []kmsg.DescribeTransactionsResponseTransactionState
+	for some := range slices.Chunk(listed.TransactionStates, maxDescribedTxns) {
+		describe := kmsg.NewPtrDescribeTransactionsRequest()
+		for _, t := range some {
+			describe.TransactionalIDs = append(describe.TransactionalIDs, t.TransactionalID)
+		}
+		response, describeErr := upstream.Request(ctx, describe)
+		err = cmp.Or(err, describeErr)
+		if states, _ := response.(*kmsg.DescribeTransactionsResponse); states != nil {
+			described = append(described, states.TransactionStates...)
+		}
 	}
-	response, describeErr := upstream.Request(ctx, describe)
-	described, _ := response.(*kmsg.DescribeTransactionsResponse)
-	if err = cmp.Or(err, describeErr); described == nil {
-		return nil, err
-	}
+
 	var all []Transaction
-	for _, t := range described.TransactionStates {
+	for _, t := range described {
 		if t.ErrorCode != 0 || !slices.ContainsFunc(t.Topics,
 			func(in kmsg.DescribeTransactionsResponseTransactionStateTopic) bool {
 				return in.Topic == group.OffsetsTopic && slices.Contains(in.Partitions, partition)

@@ -15,14 +15,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/urfave/cli/v2"
 )
-
-// maxParts limits --parts and --workers. Each part costs a start of the application and a final wait.
-const maxParts = 10_000
 
 // Command returns the 'backfill' subcommand.
 func Command(p *subcommand.Program) *cli.Command {
@@ -93,8 +91,8 @@ func parseRequest(c *subcommand.Invocation) (r *request, err error) {
 	r.allowListener = c.Bool("allow-listener") || c.Bool("force")
 
 	for _, name := range []string{"workers", "parts"} {
-		if n := c.Int(name); c.IsSet(name) && (n < 1 || n > maxParts) {
-			return nil, c.UsageError(fmt.Sprintf("--%s %d: must be between 1 and %d", name, n, maxParts))
+		if err := input.Parts.Check(name, c.Int(name)); c.IsSet(name) && err != nil {
+			return nil, c.UsageError(err.Error())
 		}
 	}
 	if r.retries < 0 {

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
@@ -21,8 +22,6 @@ import (
 
 const (
 	defaultParts = 4
-	// maxParts is the most pods that Kubernetes runs at a time for a Job with backoffLimitPerIndex, of any size.
-	maxParts = 10_000
 	// maxRangeFileBytes leaves some of a ConfigMap's 1 MiB for its metadata.
 	maxRangeFileBytes = 1_000_000
 	// maxJobPrefix keeps a pod's host name, which ends with its index, within 63 characters.
@@ -117,8 +116,8 @@ func (j *backfillJob) readRanges(c *subcommand.Invocation) error {
 		return errors.New("--backfill prints a Job, which a component cannot hold: remove --component")
 	}
 	for _, name := range []string{"parts", "workers"} {
-		if n := c.Int(name); c.IsSet(name) && (n < 1 || n > maxParts) {
-			return fmt.Errorf("--%s %d: must be between 1 and %d", name, n, maxParts)
+		if err := input.Parts.Check(name, c.Int(name)); c.IsSet(name) && err != nil {
+			return err
 		}
 	}
 	options, err := tuning.Parse(c)

@@ -134,11 +134,6 @@ func (c *Invocation) Config(command string, afterFlags ...settings.Source) (*set
 	return config, nil
 }
 
-// ReadFile is ReadInput for a file of offsets.
-func (c *Invocation) ReadFile(path string) (name string, content []byte, err error) {
-	return c.ReadInput(path, input.Offsets)
-}
-
 // ReadInput reads path, or stdin if path is "-". It also returns a name to use in messages. It can block
 // indefinitely, so call it before capturing signals.
 func (c *Invocation) ReadInput(path string, limit input.Limit) (name string, content []byte, err error) {

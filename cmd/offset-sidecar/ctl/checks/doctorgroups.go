@@ -107,12 +107,17 @@ func (d *doctor) deniedGroupEffect() string {
 	return "with --require-import=false, a group starts without its upstream offsets and may skip records"
 }
 
+// maxDirectGroups ends the search for direct consumers, which other teams may have in thousands of groups.
+const maxDirectGroups = 20
+
 // checkUpstreamMembers looks for upstream groups that have direct consumers or are claimed by a sidecar cluster.
 func (d *doctor) checkUpstreamMembers(ctx context.Context, listed kadm.ListedGroups, relayed map[string]bool) {
 	var used []string
+	var unchecked string
 	claimants := map[string]int{}
 	for _, name := range listed.Groups() {
-		if len(used) == maxProbedAddrs {
+		if len(used) == maxDirectGroups {
+			unchecked = "; the check has stopped after these, so name your own with 'adopt --check'"
 			break
 		}
 
@@ -151,8 +156,8 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context, listed kadm.ListedGro
 	if len(used) > 0 {
 		d.warn("groups", "connect those consumers to sidecars; "+
 			phrase.NewCommand("adopt", "--check", used[0]).Inline()+" shows how",
-			"the sidecars cannot own groups that have consumers connected directly to the upstream cluster: %s",
-			phrase.ShortList(used, " and "))
+			"the sidecars cannot own groups that have consumers connected directly to the upstream cluster: %s%s",
+			phrase.ShortList(used, " and "), unchecked)
 	} else if len(claimants) == 0 {
 		d.ok("groups", "no visible group has direct consumers upstream")
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
@@ -111,7 +112,7 @@ func readImportFile(c *subcommand.Invocation, skips *skipped) ([]position, error
 	if err != nil {
 		return nil, err
 	}
-	path, content, err := c.ReadFile(c.Args[0])
+	path, content, err := c.ReadInput(c.Args[0], input.Offsets)
 	if err != nil {
 		return nil, err
 	}
