@@ -41,7 +41,7 @@ func (p *pauseChange) heldIn(d *group.Description) (held []uncommitted) {
 // same partitions in all its topics, on its counterpart.
 func isHeldBack(d *group.Description, partition group.Partition) bool {
 	holdsCounterpart := func(rule group.Pause) bool { return rule.IsHold && rule.Partition == partition.Index }
-	if frameworkOf(d).IsCopartitioned && slices.ContainsFunc(d.Control.Pauses, holdsCounterpart) {
+	if slices.ContainsFunc(d.Control.Pauses, holdsCounterpart) && frameworkOf(d).IsCopartitioned {
 		return true
 	}
 	return d.Control.Pauses.Holds(partition)
