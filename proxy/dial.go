@@ -52,7 +52,7 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) 
 		return dialResult{}, errNoAddress
 	}
 
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, elapsed, cancel := dns.WithStopwatch(ctx) // a slow name server is no fault of the broker
 	defer cancel()
 	results := make(chan dialAttempt)
 	stagger := time.NewTimer(0)
@@ -60,7 +60,6 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) 
 	overdue := time.NewTimer(dialTimeout)
 	defer overdue.Stop()
 
-	began := time.Now()
 	untried := addrs
 	var pending []string
 	for {
@@ -76,6 +75,10 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) 
 				}
 			}
 		case <-overdue.C:
+			if remaining := dialTimeout - elapsed(); remaining > 0 {
+				overdue.Reset(max(remaining, dialStagger))
+				continue
+			}
 			untried = nil
 			for _, addr := range pending {
 				p.suspectUnlessSlow(addr, fmt.Errorf("no response within %v", dialTimeout))
@@ -84,7 +87,7 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) 
 			if r.err == nil {
 				p.table.learnVersions(r.addr, r.versions)
 				p.health.clear(r.addr)
-				if time.Since(began) > retryTimeout {
+				if elapsed() > retryTimeout {
 					p.health.noteSlow()
 				}
 				return r.dialResult, nil
@@ -92,7 +95,7 @@ func (p *Proxy) dialFirst(ctx context.Context, addrs []string, login loginMode) 
 
 			at := slices.Index(pending, r.addr)
 			pending = slices.Delete(pending, at, at+1)
-			if time.Since(began) >= dialTimeout {
+			if elapsed() >= dialTimeout {
 				untried = nil
 			}
 			if len(pending)+len(untried) == 0 {

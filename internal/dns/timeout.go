@@ -20,6 +20,13 @@ func WithTimeout(parent context.Context, timeout time.Duration) (context.Context
 	}
 }
 
+// WithStopwatch is like [context.WithCancel]. elapsed returns the time since the call, by the clock of WithTimeout.
+func WithStopwatch(parent context.Context) (_ context.Context, elapsed func() time.Duration, _ context.CancelFunc) {
+	const limit = 24 * time.Hour
+	ctx, cancel := WithTimeout(parent, limit)
+	return ctx, func() time.Duration { return limit - time.Until(ctx.(*timeoutContext).ownDeadline()) }, cancel
+}
+
 // timeoutKey is the key of the innermost timeoutContext.
 type timeoutKey struct{}
 
@@ -48,14 +55,17 @@ func (c *timeoutContext) Err() error {
 	return c.err
 }
 
-func (c *timeoutContext) Deadline() (time.Time, bool) {
+func (c *timeoutContext) ownDeadline() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
-	deadline := c.deadline
 	if c.lookups > 0 {
-		deadline = deadline.Add(time.Since(c.pausedAt))
+		return c.deadline.Add(time.Since(c.pausedAt))
 	}
+	return c.deadline
+}
+
+func (c *timeoutContext) Deadline() (time.Time, bool) {
+	deadline := c.ownDeadline()
 	if outer, ok := c.Context.Deadline(); ok && outer.Before(deadline) {
 		return outer, true
 	}
