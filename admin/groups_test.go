@@ -2,6 +2,7 @@ package admin_test
 
 import (
 	"context"
+	"encoding/csv"
 	"errors"
 	"fmt"
 	"net/http"
@@ -218,6 +219,21 @@ func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
 	if text := strings.Join(strings.Fields(out.String()), " "); names.String() != "GROUP f c e b d " ||
 		!strings.Contains(text, "f - refused 0 0 - - sidecars - app at 10.0.0.1, 7 times: session.timeout.ms is 1s c Stable") {
 		t.Error(out.String())
+	}
+}
+
+func TestCSVOmitsGroupsThatDoNotExist(t *testing.T) {
+	refusal := &report.Refusal{Count: 7}
+	all := &report.List{Groups: []report.GroupSummary{
+		{Summary: group.Summary{Group: "missing", State: report.DeadState}, Home: "here", Refused: refusal},
+		{Summary: group.Summary{Group: "real", State: "Empty"}, Home: "here", Refused: refusal},
+	}}
+	var out strings.Builder
+	w := csv.NewWriter(&out)
+	admin.WriteGroupsCSV(w, all)
+	w.Flush()
+	if want := "group,state,members,partitions,lag,home,status\nreal,Empty,0,0,,here,refused\n"; out.String() != want {
+		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }
 

@@ -47,6 +47,9 @@ func WriteGroupsCSV(w *csv.Writer, all *report.List) {
 
 	phrase.WriteCSV(w, cellsOf(named, func(c column) string { return c.csvName })...)
 	for _, g := range rowsOf(all, false) {
+		if g.State == report.DeadState {
+			continue // a script would take the row to mean that the group exists
+		}
 		phrase.WriteCSV(w, cellsOf(named, func(c column) string {
 			if c.csvCell != nil {
 				return c.csvCell(g)
