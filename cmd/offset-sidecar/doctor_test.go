@@ -135,7 +135,8 @@ func TestDoctorQuotesNamesForTheShell(t *testing.T) {
 			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())).PollRecords(t.Context(), 1)
 		_, d, text := runDoctor(t, kafka.Addrs()[0])
 		if !slices.ContainsFunc(d.Findings, func(f checks.Finding) bool {
-			return strings.Contains(f.Fix, "'offset-sidecar adopt --check 'two words''")
+			return strings.Contains(f.Fix, "'offset-sidecar adopt --upstream "+kafka.Addrs()[0]+" ") &&
+				strings.Contains(f.Fix, " --check 'two words''")
 		}) {
 			t.Error(text)
 		}

@@ -53,6 +53,7 @@ type AdoptionStatus struct {
 	DescribeDenied   bool   `json:"-"` // the group's Describe ACL is missing, so its offsets cannot be read
 
 	upstreamAddrs string
+	sidecarArgs   []string           // the flags with which a suggested command reaches the sidecar
 	ownership     sidecars.Ownership // the value of Owner
 	notServed     bool               // a sidecar is running, and does not know the group
 	refusal       error              // why that sidecar would not adopt it
@@ -78,7 +79,7 @@ func AdoptCheck(c *subcommand.Invocation) error {
 	group := c.String("check")
 	if c.Bool("execute") || len(c.Args) > 0 {
 		return exit.UsageError(fmt.Errorf("--check cannot be combined with --execute or other groups; "+
-			"to migrate the group, run %s", adoptCommand(group)))
+			"to migrate the group, run %s", adoptCommand(remote.AddressArgs(c), group)))
 	}
 	output, err := subcommand.OutputFormat(c, "table", "json")
 	if err != nil {
@@ -120,6 +121,9 @@ func Adoption(
 	status := &AdoptionStatus{
 		Group: group, upstreamAddrs: seeds,
 		Members: []remote.Member{}, MissingACLs: []string{}, Positions: []PositionStatus{},
+	}
+	if sidecarClient != nil {
+		status.sidecarArgs = sidecarClient.Kafka.AddressArgs
 	}
 	if err := status.collect(ctx, upstreamClient, sidecarClient); err != nil {
 		return nil, err
@@ -301,7 +305,7 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 			protocol = ", each with group.protocol=classic"
 		}
 		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time "+
-			"while the group keeps running%s; then run %s", members, protocol, adoptCommand(s.Group))
+			"while the group keeps running%s; then run %s", members, protocol, adoptCommand(s.sidecarArgs, s.Group))
 	case len(s.Members) > 0 && mode == ownership.MirrorOffsets:
 		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time while the group keeps running; "+
 			"the sidecars adopt it once all have", members)
@@ -358,12 +362,12 @@ func (s *AdoptionStatus) countOffsets() (upstream, local, differing int) {
 
 // importHint suggests the command that imports the group's upstream offsets.
 func (s *AdoptionStatus) importHint() string {
-	command := phrase.NewCommand("groups", "import", "--from", s.upstreamAddrs, "--group", s.Group, "--execute")
-	return "to import the upstream offsets, run " + command.Inline()
+	command := phrase.NewCommand("groups", "import", "--from", s.upstreamAddrs, "--group", s.Group)
+	return "to import the upstream offsets, run " + command.With(s.sidecarArgs...).With("--execute").Inline()
 }
 
-func adoptCommand(id string) string {
-	return phrase.NewCommand("adopt", "--execute").ForGroups(id).Inline()
+func adoptCommand(addressArgs []string, id string) string {
+	return phrase.NewCommand("adopt").With(addressArgs...).With("--execute").ForGroups(id).Inline()
 }
 
 func (s *AdoptionStatus) write(w io.Writer) error {

@@ -37,6 +37,8 @@ func TestAdoptionVerdict(t *testing.T) {
 		{AdoptionStatus{Group: "g", Members: []remote.Member{{ClientID: "a"}}}, ownership.Passthrough, true, "'offset-sidecar adopt --execute g'"},
 		{AdoptionStatus{Group: "g", Owner: "upstream", Members: []remote.Member{{ClientID: "a"}}}, ownership.MirrorOffsets, true,
 			"'offset-sidecar adopt --execute g'"},
+		{AdoptionStatus{sidecarArgs: []string{"--bootstrap", "pod:9"}, Members: []remote.Member{{ClientID: "a"}}},
+			ownership.Passthrough, true, "'offset-sidecar adopt --bootstrap pod:9 --execute g'"},
 		{AdoptionStatus{Owner: "here", Members: []remote.Member{{ClientID: "a"}}}, ownership.Passthrough, true, "the sidecars adopt it once all have"},
 		{AdoptionStatus{Members: []remote.Member{{ClientID: "a"}}}, ownership.ImportOffsets, false, "not yet: the group has 1 member"},
 		{AdoptionStatus{Owner: "adopting, waits for a", ownership: sidecars.Ownership{Home: "adopting", WaitsFor: "a"},

@@ -59,6 +59,7 @@ type Diagnosis struct {
 type doctor struct {
 	config        *settings.Config
 	groups        []string        // --group
+	upstreamArgs  []string        // the flags with which a suggested command finds the same upstream cluster
 	sidecarStatus *status.Sidecar // of the sidecar at --admin, nil if there is none
 	kafka         *remote.Kafka   // nil if the upstream cluster is unreachable
 
@@ -95,6 +96,7 @@ func Doctor(c *subcommand.Invocation) error {
 		return exit.UsageError(err)
 	}
 	d := &doctor{config: config, groups: c.StringSlice("group"), Diagnosis: Diagnosis{OK: true}}
+	d.upstreamArgs = remote.SetFlags(c, "config", "upstream", "upstream-config", "admin")
 	d.sidecarStatus, d.statusErr = fetchStatus(config.Net, config.Admin.Admin)
 	s := d.sidecarStatus
 	if s != nil && c.String("config") == "" && (!config.IsSet("cluster") || config.Cluster == s.Cluster) {

@@ -155,7 +155,7 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context, listed kadm.ListedGro
 	}
 	if len(used) > 0 {
 		d.warn("groups", "connect those consumers to sidecars; "+
-			phrase.NewCommand("adopt", "--check", used[0]).Inline()+" shows how",
+			phrase.NewCommand("adopt").With(d.upstreamArgs...).With("--check", used[0]).Inline()+" shows how",
 			"the sidecars cannot own groups that have consumers connected directly to the upstream cluster: %s%s",
 			phrase.ShortList(used, " and "), unchecked)
 	} else if len(claimants) == 0 {

@@ -219,8 +219,8 @@ func TestEmptyGroupIDIsSupported(t *testing.T) {
 			}
 		}
 		cmdtest.Commit(t, kafka.Addrs()[0], "t", 6, "")
-		code, out, stderr := call(t, env, "adopt", "--check", "", "--upstream", kafka.Addrs()[0])
-		if want := `"": no: offsets of the empty group id are not imported automatically; to import the upstream offsets, run 'offset-sidecar groups import --from ` + kafka.Addrs()[0] + " --group '' --execute'"; code != exit.Failed || !strings.Contains(out, want) {
+		code, out, stderr := call(t, env, "adopt", "--check", "", "--upstream", kafka.Addrs()[0], "--bootstrap", s.Addr())
+		if want := `"": no: offsets of the empty group id are not imported automatically; to import the upstream offsets, run 'offset-sidecar groups import --from ` + kafka.Addrs()[0] + " --group '' --bootstrap " + s.Addr() + " --execute'"; code != exit.Failed || !strings.Contains(out, want) {
 			t.Errorf("%d %s%s", code, out, stderr)
 		}
 		file := filepath.Join(t.TempDir(), "offsets.csv")

@@ -165,13 +165,15 @@ func TestLiveSeekReportsWhatDoesNotFollow(t *testing.T) {
 			return nil
 		})
 
-		seek := g.startSeek("--topic t:2 --to 1")
+		address := " --bootstrap " + g.sidecar
+		see := "; see 'offset-sidecar groups describe" + address + " g'"
+		seek := g.startSeek("--topic t:2 --to 1" + address)
 		seek.Terminate()
-		g.expectExit(seek, "interrupted", exit.Failed, "does not cancel the seek")
+		g.expectExit(seek, "interrupted", exit.Failed, "does not cancel the seek"+see)
 
-		seek = g.startSeek("--topic t:2 --to 2")
+		seek = g.startSeek("--topic t:2 --to 2" + address)
 		g.expect("seek g --topic t:2 --to latest --live --execute", exit.OK)
-		g.expectExit(seek, "replaced", exit.Failed, "a newer seek has replaced this one")
+		g.expectExit(seek, "replaced", exit.Failed, "a newer seek has replaced this one"+see)
 
 		seek = g.startSeek("--topic t:3 --to 2")
 		if _, err := kadm.NewClient(cmdtest.Client(t, g.upstream)).DeleteTopic(t.Context(), "t"); err != nil {

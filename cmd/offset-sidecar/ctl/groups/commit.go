@@ -146,7 +146,7 @@ func commitBatch(
 	case errors.Is(lastErr, kerr.UnknownMemberID):
 		return errors.New("a member has joined the group; stop its consumers first")
 	case errors.Is(lastErr, kerr.CoordinatorNotAvailable):
-		return remote.WithUpstreamMembersHint(k.WrapErr("committing offsets", lastErr), id)
+		return k.WithUpstreamMembersHint(k.WrapErr("committing offsets", lastErr), id)
 	case failed == len(batch):
 		return k.WrapErr("committing offsets", lastErr)
 	}

@@ -203,7 +203,7 @@ func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 		case !exists:
 			p.fail("the sidecars no longer have the seek; check the group's offsets, and repeat the command")
 		case reported.Command != s.cmd.ID:
-			p.fail("a newer seek has replaced this one; " + seeCommand("describe", s.group))
+			p.fail("a newer seek has replaced this one; " + seeCommand(s.invocation, "describe", s.group))
 		default:
 			taken := p.advance(reported, s.owners[p.id()])
 			for _, step := range taken {
@@ -295,7 +295,7 @@ func (s *liveSeek) stopWaiting(ctx context.Context) {
 	isInterrupted := ctx.Err() != nil
 	for _, p := range s.pending() {
 		if isInterrupted {
-			p.fail("interrupted, which does not cancel the seek; " + seeCommand("describe", s.group))
+			p.fail("interrupted, which does not cancel the seek; " + seeCommand(s.invocation, "describe", s.group))
 			continue
 		}
 

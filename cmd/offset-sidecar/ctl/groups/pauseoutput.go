@@ -45,7 +45,8 @@ func (p *pauseChange) timeoutError(d *group.Description) error {
 		why = "the group still waits for " + memberNames(waiting) + "; restart any that is blocked"
 	}
 	return fmt.Errorf("group %s: the %s is stored and stays in force, but after --wait %v %s (%s)",
-		phrase.Group(p.group), p.cmd.Action, controlWait(p.invocation), why, seeCommand("explain", p.group))
+		phrase.Group(p.group), p.cmd.Action, controlWait(p.invocation), why,
+		seeCommand(p.invocation, "explain", p.group))
 }
 
 // printUndo prints the commands that bring back the earlier pauses.

@@ -126,5 +126,5 @@ func (s *liveSeek) whyPending(p *partitionSeek) string {
 	case p.Phase == group.Written && s.owners[p.id()] != nil:
 		return "the offset is written, but " + p.ownerName() + " has not fetched it; restart it"
 	}
-	return "the group is still rebalancing; " + seeCommand("explain", s.group) + ". The seek continues"
+	return "the group is still rebalancing; " + seeCommand(s.invocation, "explain", s.group) + ". The seek continues"
 }

@@ -202,7 +202,8 @@ func (m *migration) follow(ctx context.Context) error {
 				"Consumers that use the sidecars get no partitions until the migration finishes. "+
 					"Stop any member that connects directly, or reconnect it through a sidecar. "+
 					"'offset-sidecar groups explain GROUP' shows other causes, such as a missing ACL. "+
-					"To cancel, run %s.\n", phrase.NewCommand("handover", "--execute").ForGroups(pending...).Inline())
+					"To cancel, run %s.\n",
+				phrase.NewCommand("handover").With(remote.ExecuteArgs(m.c)...).ForGroups(pending...).Inline())
 		}
 		select {
 		case <-ctx.Done():

@@ -29,7 +29,7 @@ func (k *Kafka) CommittedOffsetsFrom(
 		return nil, errors.New("its offsets are in the upstream cluster, which is unreachable")
 	}
 	if errors.Is(err, kerr.CoordinatorLoadInProgress) {
-		return nil, WithUpstreamMembersHint(k.WrapErr("fetching offsets of group "+phrase.Group(group), err), group)
+		return nil, k.WithUpstreamMembersHint(k.WrapErr("fetching offsets of group "+phrase.Group(group), err), group)
 	}
 	if err != nil {
 		return nil, k.WrapErr("fetching offsets of group "+phrase.Group(group), err)
@@ -83,9 +83,10 @@ func (k *Kafka) DeleteGroup(ctx context.Context, id string) error {
 }
 
 // WithUpstreamMembersHint adds the likely cause to a coordinator error, which must end in a full stop as kerr's do.
-func WithUpstreamMembersHint(err error, group string) error {
+func (k *Kafka) WithUpstreamMembersHint(err error, group string) error {
+	check := phrase.NewCommand("adopt").With(k.AddressArgs...).With("--check", group)
 	return fmt.Errorf("%w A sidecar returns this error while the upstream cluster is unreachable or the group has "+
-		"members upstream; check with %s", err, phrase.NewCommand("adopt", "--check", group).Inline())
+		"members upstream; check with %s", err, check.Inline())
 }
 
 // Member is a member of a consumer group.

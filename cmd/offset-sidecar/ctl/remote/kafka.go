@@ -65,6 +65,9 @@ type Kafka struct {
 	Raw   *Client
 	Label string // "--bootstrap 127.0.0.1:19092"
 
+	// AddressArgs are the flags with which a suggested command reaches the same --bootstrap.
+	AddressArgs []string
+
 	AdminAddr string       // admin address of the local sidecar, which may not be the one connected to
 	Net       hostnet.Host // from which it connects
 
@@ -192,7 +195,12 @@ func ConnectWithFile(ctx context.Context, c *subcommand.Invocation, flag, addrs 
 			return nil, exit.UsageError(fmt.Errorf("%s %q: %w", configFlags[flag], path, err))
 		}
 	}
-	return Connect(ctx, c.Net, flag, addrs, security)
+
+	k, err := Connect(ctx, c.Net, flag, addrs, security)
+	if err == nil && flag == "--bootstrap" {
+		k.AddressArgs = AddressArgs(c)
+	}
+	return k, err
 }
 
 // WrapErr adds the client's address and the failed operation to err.

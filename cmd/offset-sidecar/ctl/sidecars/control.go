@@ -81,7 +81,7 @@ func (c *Client) Execute(
 	state, err := retryUntil(ctx, deadline, func() (*group.Description, error) { return c.Send(ctx, id, cmd, CarryOut) })
 	if err != nil && !IsRefusal(err) {
 		err = fmt.Errorf("%w; the %s may have been accepted: check %s",
-			err, cmd.Action, phrase.NewCommand("groups", "describe").ForGroups(id).Inline())
+			err, cmd.Action, phrase.NewCommand("groups", "describe").With(c.Kafka.AddressArgs...).ForGroups(id).Inline())
 	}
 	return state, err
 }

@@ -54,6 +54,23 @@ func TestCommandsThatCannotWorkAreRefused(t *testing.T) {
 	})
 }
 
+func TestCommandWithUnknownOutcomeNamesItsCluster(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		server := cmdtest.FakeKafka(t)
+		client := connectTo(t, server)
+		client.Kafka.AddressArgs = []string{"--bootstrap", "pod:9"}
+		server.ControlKey(int16(kmsg.IncrementalAlterConfigs), func(kmsg.Request) (kmsg.Response, error, bool) {
+			server.KeepControl()
+			return nil, errors.New("connection lost"), true
+		})
+
+		_, err := client.Execute(t.Context(), time.Now(), "g", &group.Command{Action: group.PauseAction})
+		if want := "'offset-sidecar groups describe --bootstrap pod:9 g'"; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	})
+}
+
 func respond(req kmsg.Request, result string) kmsg.Response {
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ErrorMessage: &result}}
