@@ -216,7 +216,7 @@ func statusHelp() string {
 	for number := 0; names[number] != nil; number++ {
 		values = append(values, fmt.Sprintf("%d: %s", number, strings.Join(names[number], " or ")))
 	}
-	return "Status of the group's worst partition. " + strings.Join(values, ", ") + "."
+	return "Status of the group's worst partition, unless the group is in a crash loop. " + strings.Join(values, ", ") + "."
 }
 
 func addLag(sum float64, t *health.GroupTopic) float64 { return sum + float64(t.Lag) }
@@ -256,7 +256,7 @@ var groupSeries = []struct {
 		"Always 1. The type label is the group's protocol: classic or consumer."},
 	{"", "offset_sidecar_group_members", perGroup, byGroup, members, "Members of the group."},
 	{"", "offset_sidecar_group_health", perGroup, []groupLabel{textLabel("group", groupName), textLabel("status", statusName)}, func(r *row) float64 { return valueIf(r.group.Status != health.StatusUnknown, 1) },
-		"Always 1. The status label is the group's status, as 'groups list' shows it."},
+		"Always 1. The status label is the group's status, which can also be crashing, refused or unmirrored."},
 	{"", "offset_sidecar_group_status", perGroup, byGroup, groupStatus, statusHelp()},
 	{"", "offset_sidecar_group_unprotected", perGroup, byGroup, func(r *row) float64 { return valueIf(r.group.Unprotected, 1) },
 		"1 if the group has members but no claim. A consumer that bypasses the sidecars could join the same group upstream."},
