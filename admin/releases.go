@@ -18,7 +18,7 @@ func WriteReleases(w io.Writer, releases []lag.Release) error {
 	}
 
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "\nRELEASE\tFIRST JOINED\tLAST LEFT\tTO REPLAY WHAT IT PROCESSED (a preview until you add --execute)")
+	fmt.Fprintln(t, "\nRELEASE\tFIRST JOINED\tLAST LEFT\tTO REPLAY WHAT IT PROCESSED (a preview until you add --execute after --live)")
 	for _, r := range releases {
 		joined := phrase.ExactTime(r.Joined)
 		if r.JoinedEarlier {

@@ -12,7 +12,7 @@ const releaseItem = r => item('release', (r.joined_earlier ? 'before ' : '') + e
   'Release with ', el('bdi', {}, releaseName(r)),
   ' first joined, and ' + (r.left ? 'last left at ' + exactTime(r.left) : 'is still running'),
   el('div', { className: 'muted' },
-    r.undo ? 'To replay what it processed (a preview until you add --execute):' : `No undo: ${r.no_undo}.`),
+    r.undo ? 'To replay what it processed (a preview until you add --execute after --live):' : `No undo: ${r.no_undo}.`),
   r.undo && command(r.undo))
 
 // changeItems renders a report's events and releases, newest first.

@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -72,6 +73,24 @@ func TestBadReleaseIsUndoneAfterItsRollback(t *testing.T) {
 		}
 		pod.Output(append(strings.Fields(bad.Undo)[1:], "--execute")...)
 		wait.NoError(t, a.checkRewound)
+	})
+}
+
+func TestReleaseWhoseOffsetsComeFromKafkaHasNoUndo(t *testing.T) {
+	t.Parallel()
+	runOnCluster(t, "imported", func(t *testing.T, cluster *sidecartest.Cluster) {
+		g := newConsumerGroup(t, cluster, classicProtocol)
+		var offsets kadm.Offsets
+		offsets.AddOffset(g.name, 0, 0, -1)
+		if err := g.kafka.CommitAllOffsets(t.Context(), g.name, offsets); err != nil {
+			t.Fatal(err)
+		}
+		g.joinAll(cluster.Pods[:1], kgo.ClientID("app-v2-1"))
+		g.commitAll(111)
+
+		if out := cluster.Pods[0].Output("groups", "history", g.name, "--events"); !strings.Contains(out, "no undo: it may have run") {
+			t.Errorf("want a release without an undo, got:\n%s", out)
+		}
 	})
 }
 

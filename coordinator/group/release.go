@@ -42,7 +42,7 @@ type Release struct {
 	Joined time.Time `json:"joined"`
 	// Left is when its last member was found gone. It is unset while the release has members.
 	Left time.Time `json:"left,omitzero"`
-	// JoinedEarlier is set if it was already running when the sidecars first saw it.
+	// JoinedEarlier is set if it may have run before the sidecars first saw it.
 	JoinedEarlier bool `json:"joined_earlier,omitempty"`
 	// IncludesOthers is set if the entry also stands for later releases, which did not fit into the list.
 	IncludesOthers bool `json:"includes_others,omitempty"`
@@ -200,12 +200,17 @@ func (s *State) updateReleases(id string) {
 		}
 	}
 
+	// Nothing says who committed the offsets that a group had before its first release was recorded.
+	g := s.groups[id]
+	hasUnrecordedPast := len(releases) == 0 && g != nil && !g.offsets.empty()
+
 	var added []Release
 	for _, members := range running {
 		first := slices.MinFunc(members, func(a, b *memberRelease) int { return a.since.Compare(b.since) })
 		first.isFirst = true
 		added = append(added, Release{
-			ReleaseID: first.id, Joined: storedTime(first.since), JoinedEarlier: slices.ContainsFunc(members, isInherited),
+			ReleaseID: first.id, Joined: storedTime(first.since),
+			JoinedEarlier: hasUnrecordedPast || slices.ContainsFunc(members, isInherited),
 		})
 	}
 	slices.SortFunc(added, func(a, b Release) int { return cmp.Or(a.Joined.Compare(b.Joined), cmp.Compare(a.Name, b.Name)) })

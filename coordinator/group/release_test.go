@@ -182,6 +182,18 @@ func TestReleaseThatJoinedUnderAnOlderSidecarHasNoStart(t *testing.T) {
 	w.expect("v2 5s.. earlier")
 }
 
+func TestFirstReleaseOfAGroupWithOffsetsHasNoStart(t *testing.T) {
+	w := newReleaseWorld(t)
+	offset := committedOffset{offset: 7, committedAt: w.now.UnixMilli(), expiresAt: -1}
+	w.state.Apply(Record{Key: appendOffsetKey(nil, "g", "t", 0), Value: offset.encode()})
+
+	w.at(5)
+	w.join("a", "v2")
+	w.at(6)
+	w.join("b", "v3")
+	w.expect("v2 5s.. earlier", "v3 6s..")
+}
+
 func TestReleasePrecedesItsCommitsOnASlowerClock(t *testing.T) {
 	w := newReleaseWorld(t)
 	w.at(60)

@@ -28,12 +28,12 @@ func (h *CommitHistory) AddReleases(releases []group.Release) {
 
 	commits := slices.Clone(h.Commits)
 	slices.Reverse(commits)
-	slices.SortStableFunc(commits, func(a, b group.Commit) int { return a.At.Compare(b.At) })
+	slices.SortStableFunc(commits, byTime)
 
 	for _, stored := range slices.Backward(releases) {
 		r := Release{Release: stored}
 		if r.JoinedEarlier {
-			r.NoUndo = "it was already running when the sidecars first saw it"
+			r.NoUndo = "it may have run before the sidecars first saw it"
 		} else if r.UndoTo = replayTime(commits, r.Joined, cmp.Or(r.Left, h.Now)); r.UndoTo.IsZero() {
 			r.NoUndo = "the group was rewound while it ran, and no single time has the lowest offset of every partition"
 		}
@@ -84,7 +84,7 @@ func replayTime(commits []group.Commit, joined, left time.Time) (best time.Time)
 		}
 	}
 
-	for _, c := range commits {
+	for _, c := range withThinnedOut(commits, joined, left) {
 		if c.At.After(left) {
 			break
 		}
@@ -101,6 +101,37 @@ func replayTime(commits []group.Commit, joined, left time.Time) (best time.Time)
 	consider(left)
 	return best
 }
+
+// withThinnedOut adds the worst that Kafka's history, which an undo also reads, can have between two kept commits: the
+// later offset, right after the earlier commit. Until the release joins, that only matters if a rewind goes below it.
+func withThinnedOut(commits []group.Commit, joined, left time.Time) []group.Commit {
+	all := slices.Clone(commits)
+	following := map[group.Partition]group.Commit{}
+	lowestLater := map[group.Partition]int64{}
+	for _, c := range slices.Backward(commits) {
+		p := c.TopicPartition()
+		lowest, hasLowest := lowestLater[p]
+		if next, hasNext := following[p]; hasNext && next.Offset > c.Offset {
+			after := c.At
+			if isRewound := hasLowest && lowest < next.Offset; !isRewound && joined.After(after) {
+				after = joined
+			}
+			if at := after.Add(time.Millisecond); at.Before(next.At) {
+				next.At = at
+				all = append(all, next)
+			}
+		}
+
+		following[p] = c
+		if c.Offset >= 0 && !c.At.After(left) && (!hasLowest || c.Offset < lowest) {
+			lowestLater[p] = c.Offset
+		}
+	}
+	slices.SortStableFunc(all, byTime)
+	return all
+}
+
+func byTime(a, b group.Commit) int { return a.At.Compare(b.At) }
 
 // idealReplayTime returns ClockSkew before a release joined, because an undo may also go by the broker's clock. It
 // stops at an import, before which the sidecars' history has a gap.

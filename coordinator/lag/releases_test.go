@@ -33,7 +33,18 @@ func TestUndoOfAReleaseSkipsNothingThatItMayHaveRead(t *testing.T) {
 		"a rewind of all":      {[]group.Commit{commit(50, 0, 90), commit(150, 0, 5), commit(151, 0, 95)}, at(150)},
 		"a rewind of one": {
 			[]group.Commit{commit(10, 0, 1), commit(10, 1, 1), commit(50, 0, 90), commit(120, 1, 7), commit(150, 0, 5)},
-			at(49.999),
+			at(10),
+		},
+		// Kafka may have commits that the sidecars have thinned out, such as offset 89 at second 90.
+		"a rewind to between two kept commits": {
+			[]group.Commit{commit(10, 0, 40), commit(10, 1, 1), commit(110, 0, 90), commit(120, 1, 7), commit(150, 0, 50)},
+			at(10),
+		},
+		"a rewind within the release's own progress": {
+			[]group.Commit{commit(10, 0, 40), commit(110, 0, 50), commit(120, 0, 90), commit(150, 0, 60)}, at(99),
+		},
+		"a rewind while the progress of another is thinned out": {
+			[]group.Commit{commit(50, 0, 90), commit(50, 1, 1), commit(150, 0, 5), commit(190, 1, 7)}, time.Time{},
 		},
 		"a rewind beyond the history": {
 			[]group.Commit{commit(50, 0, 90), commit(50, 1, 1), commit(120, 1, 7), commit(150, 0, 5)}, time.Time{},

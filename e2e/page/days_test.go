@@ -107,7 +107,7 @@ func TestHistoryOfSeveralDays(t *testing.T) {
 	format := func(at time.Time) string { return at.UTC().Format("2006-01-02 15:04:05.000Z") }
 	rig.CheckContains(t, changes[0], "Pause of topic orders by ana: migration")
 	rig.CheckContains(t, changes[1], format(bad.Joined), bad.Name, "last left at "+format(bad.Left))
-	rig.CheckContains(t, changes[2], "before "+format(logs.since), "revision good", "No undo: it was already running")
+	rig.CheckContains(t, changes[2], "before "+format(logs.since), "revision good", "No undo: it may have run before")
 	if got := b.copyCommand("#changes"); got != bad.Undo {
 		t.Errorf("copied %s, want %s", got, bad.Undo)
 	}

@@ -1,0 +1,29 @@
+package admin_test
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+)
+
+// What follows "--" is a group's id, so the flag cannot be appended.
+func TestReleasesSayWhereExecuteIsAFlag(t *testing.T) {
+	h := lag.CommitHistory{Group: "-dash", Now: time.Now()}
+	h.AddReleases([]group.Release{{Joined: h.Now}})
+	h.SuggestUndos(nil)
+
+	var out strings.Builder
+	if err := admin.WriteReleases(&out, h.Releases); err != nil {
+		t.Fatal(err)
+	}
+	place := regexp.MustCompile(`add --execute after ([\w-]+)`).FindStringSubmatch(out.String())
+	flags, _, _ := strings.Cut(h.Releases[0].Undo, " -- ")
+	if place == nil || !strings.Contains(flags, place[1]) {
+		t.Errorf("the table names no place for --execute among the flags:\n%s", &out)
+	}
+}
