@@ -27,11 +27,9 @@ const maxProtocols = 16 // in an Offer
 
 // Offer is what the placeholder joins with.
 type Offer struct {
-	Topics []string // Kafka neither expires nor deletes their offsets
-
-	// These are nil for an exclusive claim.
-	Partitions []int32  // how many of each topic it assigns to itself
-	Protocols  []string // that it supports besides its own; it prefers the first
+	Topics     []string // Kafka neither expires nor deletes their offsets
+	Partitions []int32  // how many of each topic it assigns to itself, so that Kafka's tools show a member for each
+	Protocols  []string // that it supports besides its own; it prefers the first; nil for an exclusive claim
 }
 
 // IsOpen reports whether direct consumers can join.
@@ -45,13 +43,13 @@ func (o Offer) equal(other Offer) bool {
 // offer returns what a group's placeholder should have joined with. A claim stays open while anyone is waiting.
 func (m *Machine) offer(e *entry) Offer {
 	o := Offer{Topics: m.subscription(e)}
-	if m.whyExclusive(e.id) != "" && !e.claim.hasWaitingConsumers() {
-		return o
-	}
-
 	for _, topic := range o.Topics {
 		_, partitions, _ := m.cfg.Topics.Topic(topic)
 		o.Partitions = append(o.Partitions, partitions)
+	}
+
+	if m.whyExclusive(e.id) != "" && !e.claim.hasWaitingConsumers() {
+		return o
 	}
 
 	// A broker that becomes the coordinator knows only the selected protocol, so that should be the members' own.

@@ -57,7 +57,7 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 		defer m.Kill()
 		m.ExpectRefused(t)
 	})
-	rig.WaitExplained(t, s, g.GroupID, "exclusive", "offset-sidecar handover claimed")
+	rig.WaitExplained(t, s, g.GroupID, "exclusive", "offset-sidecar handover ", "--execute claimed")
 	if err := rig.DialRaw(t, k.Addrs()).SimpleCommit(g.GroupID, g.Topic, 0); !errors.Is(err, kerr.UnknownMemberID) {
 		t.Errorf("a direct commit returned %v, want UNKNOWN_MEMBER_ID", err)
 	}
@@ -66,6 +66,9 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 	out := rig.KafkaTool(t, "", rig.GroupsTool, "--bootstrap-server", k.Addrs(), "--describe", "--group", g.GroupID)
 	if strings.Count(out, g.Topic+" ") != rig.Partitions {
 		t.Errorf("kafka-consumer-groups does not list every partition of the claimed group:\n%s", out)
+	}
+	if strings.Count(out, " offset-sidecar.claims-") != rig.Partitions {
+		t.Errorf("kafka-consumer-groups does not show the placeholder for every partition:\n%s", out)
 	}
 	if after := rig.MemberIdentity(t, g.A); after != before {
 		t.Errorf("the member behind the sidecar changed from %s to %s", before, after)
