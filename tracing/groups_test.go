@@ -30,7 +30,7 @@ func twoGroups() *health.Groups {
 				Name: "gone", Committed: 1, Offset: 5, Partitions: []health.GroupPartition{{Owner: -1, Offset: 5, Lag: -1, Seconds: nan}},
 			}}},
 			{Name: "shop", State: "Stable", ProtocolType: "consumer", Protocol: "range", Members: 2, Commits: 9, Node: 1, Idle: 1, Status: health.StatusRefused, Progress: health.StatusStalled,
-				Owners: []health.Member{{"c1-7f", "c1", "/10.0.0.7"}, {"c2-80", "c2", "/10.0.0.8"}},
+				Owners: []health.Member{{ID: "c1-7f", ClientID: "c1", Host: "/10.0.0.7"}, {ID: "c2-80", ClientID: "c2", Host: "/10.0.0.8"}},
 				Topics: []health.GroupTopic{{
 					Name: "orders", Committed: 2, Offset: 47, LagKnown: true, Lag: 60, LagMax: 60, SecondsMax: 12.5, Members: 1, Assigned: 2, Verdict: health.VerdictFailing,
 					Partitions: []health.GroupPartition{
@@ -40,7 +40,7 @@ func twoGroups() *health.Groups {
 					},
 				}}},
 		},
-		Logs: []health.TopicLog{{Name: "orders", Count: 3, Partitions: []health.PartitionLog{{10, 100}, {0, 7}, {-1, -1}}}},
+		Logs: []health.TopicLog{{Name: "orders", Count: 3, Partitions: []health.PartitionLog{{Start: 10, End: 100}, {Start: 0, End: 7}, {Start: -1, End: -1}}}},
 	}
 }
 

@@ -96,6 +96,31 @@ func (a Address) Migration(subcommand string) phrase.Command {
 	return phrase.NewCommand(subcommand).With(a.Client...).With(a.Admin...)
 }
 
+// Readdress makes the steps' commands reach the sidecar as the reader has, with client in place of the sidecar's own
+// Address.Client. The reader may be on another host, or need a login.
+func (e *Explanation) Readdress(client []string) {
+	for _, step := range slices.Concat(e.Steps, e.OtherSteps) {
+		if step.Command == nil || step.Command.Args[0] != phrase.NewCommand().Args[0] {
+			continue
+		}
+
+		// An Address puts its flags right after the subcommand.
+		command, at := *step.Command, 2
+		replaced := []string{"--bootstrap"}
+		if command.Args[1] == "groups" {
+			at, replaced = 3, []string{"--bootstrap", "--admin"}
+		}
+		rest := command.Args[at:]
+		for len(rest) > 1 && slices.Contains(replaced, rest[0]) {
+			rest = rest[2:]
+		}
+		command.Args = slices.Concat(command.Args[:at], client, rest)
+		step.with(command)
+	}
+	e.NextSteps = formatSteps(e.Steps)
+	e.Advice = formatSteps(slices.Concat(e.Steps, e.OtherSteps))
+}
+
 // migrate returns the 'adopt' or 'handover' that changes the group's owner.
 func (r *Report) migrate(subcommand string) phrase.Command {
 	return r.Address.Migration(subcommand).With("--execute").ForGroups(r.Group)

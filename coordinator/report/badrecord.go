@@ -5,6 +5,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/health"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
@@ -30,8 +31,14 @@ func (r *Report) adviseOnBadRecord(suspects []*group.OffsetDescription, add advi
 // adviseOnGettingPast adds the steps that follow once a bad record has been found. condition starts the pause.
 func (r *Report) adviseOnGettingPast(condition string, suspects []*group.OffsetDescription, add adviceFunc) {
 	if r.canPausePartition() {
+		pause := r.inOneOf(suspects, "pause")
+
+		// By itself, a pause removes only members that are known to have stalled. It would wait minutes for this one.
+		if suspects[0].Status == health.StatusUncommitted.String() {
+			pause = pause.With("--release-timeout", group.DefaultSeekDeadline.String())
+		}
 		add(condition + "pause its partition, which loses nothing; if its consumer hangs, restart it meanwhile").
-			with(r.inOneOf(suspects, "pause").With("--execute").ForGroups(r.Group))
+			with(pause.With("--execute").ForGroups(r.Group))
 	}
 
 	r.adviseOnSkip(suspects, add)

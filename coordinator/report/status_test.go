@@ -45,7 +45,7 @@ The group is unhealthy: it has never committed an offset for 2 of 2 partitions. 
 uncommitted: orders-0 has records and has been assigned to consumer-0 at 10.0.0.7 for 8 minutes, but no offset was ever committed; the same applies to 1 other partition
 check whether consumer-0 at 10.0.0.7 fails on one of its first records: 'offset-sidecar groups peek shop'
 if not, make consumer-0 at 10.0.0.7 commit its offsets, with enable.auto.commit or in its code: otherwise every restart falls back to auto.offset.reset
-if it does fail on a record, pause its partition, which loses nothing; if its consumer hangs, restart it meanwhile (replace <PARTITION> with the bad record's partition): 'offset-sidecar groups pause --topic 'orders:<PARTITION>' --execute shop'
+if it does fail on a record, pause its partition, which loses nothing; if its consumer hangs, restart it meanwhile (replace <PARTITION> with the bad record's partition): 'offset-sidecar groups pause --topic 'orders:<PARTITION>' --release-timeout 15s --execute shop'
 if it can never be processed, preview a skip to the offset after it (replace <PARTITION> with the bad record's partition, and <OFFSET> with the bad record's offset plus 1): 'offset-sidecar groups seek --topic 'orders:<PARTITION>' --to '<OFFSET>' --live shop'
 if the preview skips no good record, apply it (replace <PARTITION> with the bad record's partition, and <OFFSET> with the bad record's offset plus 1): 'offset-sidecar groups seek --topic 'orders:<PARTITION>' --to '<OFFSET>' --live --execute shop'
 once the record is skipped or the consumer is fixed, resume the partition (replace <PARTITION> with the bad record's partition): 'offset-sidecar groups resume --topic 'orders:<PARTITION>' --execute shop'`},

@@ -58,10 +58,36 @@ func (r *Report) withMembersBehind(seconds ...float64) {
 	r.Activity = &health.Activity{Backlog: true, Rates: &health.Rates{Consumed: 25, Produced: 30}}
 }
 
+// withHotPartition gives t-0 100 records a second, and t-1 5.
+func (r *Report) withHotPartition() {
+	r.Offsets = []group.OffsetDescription{
+		{Topic: "t", Offset: 100, Lag: new(int64(8087)), Behind: new(80.0), Status: "moving"},
+		{Topic: "t", Partition: 1, Offset: 100, Lag: new(int64(65)), Behind: new(13.0), Status: "behind"},
+	}
+	r.Activity = &health.Activity{Backlog: true, Rates: &health.Rates{Consumed: 50, Produced: 105}}
+}
+
 var verdictCases = map[string]struct {
 	change    func(r *Report)
 	want, not string // "…" in want stands for any text
 }{
+	"a hot partition, beside one that falls behind": {func(r *Report) { r.withHotPartition() },
+		"t-0 is a hot partition…8,087 unread records…pause --topic t:0 --execute…" +
+			"--topic t:0 --by-key…--assume-paused…resume --topic t:0 --execute", "add consumers"},
+	"a hot partition in a group that keeps up": {func(r *Report) {
+		r.withHotPartition()
+		r.Offsets[1].Status = "moving"
+	}, "t-0 is a hot partition", "add consumers"},
+	"a hot partition in a group that cannot be backfilled": {func(r *Report) {
+		r.withHotPartition()
+		r.Reason = ReasonTransactions
+	}, "t-0 is a hot partition…spread their keys", "backfill"},
+	"a backlog that has arrived at the usual rate": {func(r *Report) {
+		r.withHotPartition()
+		r.Offsets[0].Behind = new(800.0)
+		r.Activity.Rates.Produced = 20
+	}, "too slow", "is a hot partition"},
+
 	"a backlog just after a failover": {func(r *Report) {
 		r.withLag("")
 		r.ActiveSince = r.Now.Add(-20 * time.Second)

@@ -115,7 +115,7 @@ func TestAdoptionWaitsForHungMember(t *testing.T) {
 
 	// The exit status says that the group is unhealthy.
 	explanation, _ := s.Admin("groups", "explain", g.Name)
-	rig.CheckContains(t, explanation, "offset-sidecar adopt", g.Name+" --execute")
+	rig.CheckContains(t, explanation, "offset-sidecar adopt", "--execute "+g.Name)
 
 	startMigration(t, "adopt", g.Name, s)
 	rig.WaitOwner(t, s, g.Name, "adopting", "")

@@ -37,6 +37,9 @@ func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerRepor
 			return remote.Response{}, err
 		}
 		resp, err := client.View(ctx, view, id)
+		if err == nil && view == api.GroupView && server.Kind == sidecars.Sidecar {
+			return withOwnAddress(c, client.Kafka.Label, resp)
+		}
 		if !errors.As(err, new(sidecars.NoViewError)) {
 			return resp, err
 		}
@@ -50,6 +53,21 @@ func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerRepor
 		}
 		return remote.ResponseOf(client.Kafka.Label, value)
 	}
+}
+
+// withOwnAddress returns a sidecar's report with steps that repeat the user's --bootstrap and --command-config.
+func withOwnAddress(c *subcommand.Invocation, label string, resp remote.Response) (remote.Response, error) {
+	var r report.Report
+	if err := resp.Decode(&r); err != nil || len(r.Steps)+len(r.OtherSteps) == 0 {
+		return resp, err
+	}
+
+	address := []string{"--bootstrap", c.String("bootstrap")}
+	if c.IsSet("command-config") {
+		address = append(address, "--command-config", c.String("command-config"))
+	}
+	r.Readdress(address)
+	return remote.ResponseOf(label, &r)
 }
 
 // describeGroup returns a group's members, offsets and owner, but not its lag. Even with an error, the report names the
