@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"slices"
@@ -125,14 +124,16 @@ func (c *conn) relayCopy(s *slot, sent sentCopy) (isSettled bool, err error) {
 	stop := context.AfterFunc(c.ctx, sent.close)
 	defer stop()
 
-	if err := c.awaitMemory(s.memoryFor(sent.size)); err != nil {
+	switch err := c.awaitMemory(s.memoryFor(sent.size), sent.addr); {
+	case errors.Is(err, errBrokerDown):
+		return false, c.proxy.copyFailed(sent.addr, err)
+	case err != nil:
 		return true, err
 	}
 	defer c.freeMemory(s.memoryFor(sent.size))
 
 	frame := make([]byte, sent.size)
-	_ = sent.conn.SetDeadline(time.Now().Add(c.proxy.config.UpstreamTimeout))
-	if _, err := io.ReadFull(sent.conn, frame); err != nil {
+	if err := c.proxy.readLarge(sent.conn, sent.addr, frame); err != nil {
 		if c.ctx.Err() != nil {
 			return true, err
 		}

@@ -35,7 +35,7 @@ type suspicion uint8
 
 const (
 	unresponsive suspicion = iota // it may be only slow
-	down                          // a dial has failed
+	down                          // a dial has failed, or a large response has stopped arriving
 )
 
 func (h *health) isDown(addr string) bool {
@@ -44,7 +44,7 @@ func (h *health) isDown(addr string) bool {
 	return h.suspects[addr] == down
 }
 
-// markDown records a failed dial of a suspect.
+// markDown records that a suspect is not just slow.
 func (h *health) markDown(addr string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -122,14 +122,10 @@ func (f *frameReader) free() {
 // readWhole reads n bytes into a new slice. The slice grows as data arrives, so a bogus length cannot force a large
 // allocation.
 func (f *frameReader) readWhole(n int) ([]byte, error) {
-	return f.readInto(make([]byte, 0, min(n, max(len(f.buffered()), largeBuffer))), n)
-}
-
-// readInto is readWhole with an empty slice to start from, whose capacity is at most n and fits what is buffered.
-func (f *frameReader) readInto(whole []byte, n int) ([]byte, error) {
 	f.socket.growReceive(n)
 	have := min(n, f.end-f.start)
-	whole = append(whole, f.buffered()[:have]...)
+	whole := make([]byte, have, min(n, max(have, largeBuffer)))
+	copy(whole, f.buf[f.start:])
 	f.take(have)
 	for len(whole) < n {
 		if len(whole) == cap(whole) {

@@ -16,9 +16,9 @@ import (
 // megabytes. So large ones share a limit (Config.ResponseMemory). Each has its share from before it is read until the
 // client has it, and is not copied meanwhile. The others wait at their brokers.
 
-// stuckClientTimeout is how long a client may take to read the next bulkBuffer bytes of a large response, while others
-// wait for that memory.
-const stuckClientTimeout = 5 * time.Second
+// stuckTimeout is how long a broker may take to send more of a large response, and a client to read its next bulkBuffer
+// bytes, while others wait for that memory.
+const stuckTimeout = 5 * time.Second
 
 // needsWholeResponse reports whether the proxy changes or reads the slot's response, and so cannot stream it.
 func needsWholeResponse(s *slot) bool {
@@ -35,8 +35,9 @@ func (s *slot) memoryFor(size int) int {
 	return size
 }
 
-// awaitMemory waits until a response may take n bytes. The caller calls freeMemory once it has been written.
-func (c *conn) awaitMemory(n int) error {
+// awaitMemory waits until a response from addr may take n bytes. The caller calls freeMemory once it has been written.
+// If the broker is down after a wait, it returns errBrokerDown. Other suspects keep their turn: they may be only slow.
+func (c *conn) awaitMemory(n int, addr string) error {
 	if n <= largeBuffer {
 		return nil
 	}
@@ -50,6 +51,10 @@ func (c *conn) awaitMemory(n int) error {
 	}
 	select {
 	case <-waiter.admitted:
+		if c.proxy.health.isDown(addr) {
+			c.freeMemory(n)
+			return errBrokerDown
+		}
 		return nil
 	case <-c.ctx.Done():
 		if !c.proxy.responses.cancel(waiter) {
@@ -81,7 +86,10 @@ func (c *conn) relayWhole(s *slot, total int) error {
 			"upstream %s response of %d bytes exceeds --max-frame (%d)",
 			kmsg.NameForKey(s.apiKey), total-4, c.proxy.config.MaxFrame)
 	}
-	if err := c.awaitMemory(s.memoryFor(total)); err != nil {
+	switch err := c.awaitMemory(s.memoryFor(total), s.upstream.addr); {
+	case errors.Is(err, errBrokerDown):
+		return c.abandonResponse(s, err)
+	case err != nil:
 		return err
 	}
 	return c.relayFromMemory(s, total)
@@ -102,8 +110,7 @@ func (c *conn) relayFromMemory(s *slot, total int) error {
 
 	switch {
 	case readErr != nil:
-		up.markBroken()
-		return c.handleNoResponse(s, readErr)
+		return c.abandonResponse(s, readErr)
 	case !errors.Is(err, errNoBrokers):
 		return err
 	case s.request == nil:
@@ -111,6 +118,16 @@ func (c *conn) relayFromMemory(s *slot, total int) error {
 		return c.failAfterDelay(err)
 	}
 	return c.retryElsewhere(s, up.addr, err)
+}
+
+// abandonResponse handles a response that has started, but will not be read to its end. It closes the connection, so that
+// the rest is not taken for the next response.
+func (c *conn) abandonResponse(s *slot, cause error) error {
+	up := s.upstream
+	up.markBroken()
+	up.close()
+	up.in.take(len(up.in.buffered()))
+	return c.handleNoResponse(s, cause)
 }
 
 // relayFrame relays a response that has been read. If it returns errNoBrokers, it has written nothing.
@@ -137,9 +154,15 @@ func (c *conn) relayFrame(s *slot, frame []byte) error {
 
 // readWholeResponse consumes a response and returns its frame, which is valid until the next read from up.
 func (c *conn) readWholeResponse(up *upstreamConn, total int) ([]byte, error) {
-	up.setReadTimeout(c.proxy.config.UpstreamTimeout)
 	if total > largeBuffer {
-		return up.in.readInto(make([]byte, 0, total), total)
+		if err := c.flush(); err != nil {
+			return nil, err
+		}
+		up.in.socket.growReceive(total)
+		frame := make([]byte, total)
+		have := copy(frame, up.in.buffered())
+		up.in.take(have)
+		return frame, c.proxy.readLarge(up.conn, up.addr, frame[have:])
 	}
 
 	if err := c.fillResponse(up, total, c.proxy.config.UpstreamTimeout); err != nil {
@@ -246,7 +269,7 @@ func (c *conn) closeIfStuck(progress <-chan struct{}) {
 	for isWriting := true; isWriting; {
 		select {
 		case _, isWriting = <-progress:
-		case <-time.After(stuckClientTimeout):
+		case <-time.After(stuckTimeout):
 			if c.proxy.responses.hasWaiters() {
 				c.proxy.warnings.Warn("disconnecting a client that does not read a large response",
 					"client", c.client.RemoteAddr(), "hint", "the client will reconnect; other responses need the memory")
