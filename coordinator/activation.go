@@ -365,8 +365,6 @@ func (c *Coordinator) activate(term uint64) error {
 func (c *Coordinator) serve() {
 	if r := c.Silence(); r != nil {
 		c.state.InheritSessions(time.Now(), r.Members, r.At, r.At.Add(SilenceInterval))
-	} else {
-		c.state.EstimateSessions(time.Now())
 	}
 	c.logger.Info("coordinator is active", "term", c.activation.term)
 	c.publishStatus(true, c.activation.term)

@@ -27,7 +27,6 @@ import (
 //	topics !orders                              make ACLs hide the topic
 //	blind                                       make the upstream cluster unavailable
 //	inherit down=D                              fail over in D with a report of the silent members, and print the sessions
-//	estimate down=D                             the same without a report
 //	heard G MEMBER ago=D                        report that the member's own sidecar has heard from it
 //	rearm, deadline                             call State.Rearm or State.Deadline
 //	import G [orders/0:5]…                      import these upstream offsets for the group
@@ -110,13 +109,6 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 		s.now = s.now.Add(down)
 		took(s.failover(0, slices.Sorted(maps.Keys(s.latest))))
 		s.state.InheritSessions(s.now, silent, lostAt, lostAt)
-		s.showSessions(&out)
-	case "estimate":
-		var down time.Duration
-		d.ScanArgs(s.t, "down", &down)
-		s.now = s.now.Add(down)
-		took(s.failover(0, slices.Sorted(maps.Keys(s.latest))))
-		s.state.EstimateSessions(s.now)
 		s.showSessions(&out)
 	case "heard":
 		var ago time.Duration

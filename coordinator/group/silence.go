@@ -9,13 +9,12 @@ import (
 
 // Unlike Kafka: a failover does not restart the members' sessions. The new active sidecar counts each session from when
 // the previous one, or the member's own sidecar, last heard from the member. Without a report from the previous one,
-// as after a restart of all sidecars, it counts from the group's last commit.
+// every session starts in full.
 
 const (
-	silentAfter      = 4 * time.Second  // longer than the default heartbeat intervals
-	maxSilentMembers = 1000             // in one report; the others count as just heard from
-	failoverMargin   = 3 * time.Second  // for the other sidecars to connect to the new active one
-	reconnectTime    = 15 * time.Second // after a restart; librdkafka's longest backoff, plus a heartbeat interval
+	silentAfter      = 4 * time.Second // longer than the default heartbeat intervals
+	maxSilentMembers = 1000            // in one report; the others count as just heard from
+	failoverMargin   = 3 * time.Second // for the other sidecars to connect to the new active one
 )
 
 // MemberHash identifies a member of a group in messages between sidecars.
@@ -35,7 +34,6 @@ type Silences map[MemberHash]time.Duration
 type memberSession struct {
 	*timer
 	group, member string
-	isStatic      bool
 	heard         bool // since the activation
 }
 
@@ -48,11 +46,11 @@ func (s *State) memberSessions() iter.Seq[memberSession] {
 			switch m := t.handler.(type) {
 			case *member:
 				parked := m.join.isParked() || m.sync.isParked()
-				if !parked && !yield(memberSession{t, m.group.group.id, m.id, m.instance != nil, len(m.connections) > 0}) {
+				if !parked && !yield(memberSession{t, m.group.group.id, m.id, len(m.connections) > 0}) {
 					return
 				}
 			case *consumerMember:
-				if !yield(memberSession{t, m.owner.group.id, m.id, m.instance != nil, len(m.connections) > 0}) {
+				if !yield(memberSession{t, m.owner.group.id, m.id, len(m.connections) > 0}) {
 					return
 				}
 			}
@@ -84,39 +82,6 @@ func (s *State) InheritSessions(now time.Time, silent Silences, reportedAt, lost
 		}
 		s.timers.move(m.timer, now.Add(min(max(m.timeout-silence, least), m.timeout)))
 	}
-}
-
-// EstimateSessions is InheritSessions without a report. If the members have died with the sidecars, their successors
-// would otherwise wait for a whole session, however long the outage was.
-//
-// A member may have been heard from long after the last commit, so each gets time to reconnect, and a third of its
-// session, which is the longest heartbeat interval that Kafka recommends. Nobody waits for a static member.
-func (s *State) EstimateSessions(now time.Time) {
-	lastCommits := map[string]time.Time{}
-	for _, m := range slices.Collect(s.memberSessions()) {
-		if m.isStatic {
-			continue
-		}
-		if _, isKnown := lastCommits[m.group]; !isKnown {
-			lastCommits[m.group] = s.groups[m.group].lastCommit()
-		}
-
-		remaining := max(m.timeout-now.Sub(lastCommits[m.group]), reconnectTime, m.timeout/3)
-		s.timers.move(m.timer, now.Add(min(remaining, m.timeout)))
-	}
-}
-
-// lastCommit returns the time of the group's newest offset, or the Unix epoch if it has none.
-func (g *group) lastCommit() time.Time {
-	var newest int64
-	for t := range g.allTopics() {
-		for p := range t.all() {
-			if c, ok := decodeOffset(p.value); ok {
-				newest = max(newest, c.committedAt)
-			}
-		}
-	}
-	return time.UnixMilli(newest)
 }
 
 // ExtendSessions counts the members' sessions from when their own sidecar last heard from them, if that is later.

@@ -34,8 +34,8 @@ var nodeFaults = []nodeFault{
 	{name: "lost", nodes: 3, margin: 10 * time.Second, cause: (*twins).loseNode},
 	{name: "cut", nodes: 3, margin: 10 * time.Second, cause: func(w *twins) { w.cutNode() }},
 	{name: "drained", nodes: 3, margin: 10 * time.Second, cause: (*twins).drainNodes},
-	{name: "rebooted", nodes: 3, margin: 25 * time.Second, cause: func(w *twins) { w.rebootNodes(15 * time.Second) }},
-	{name: "powered-off", nodes: 3, margin: 25 * time.Second, cause: func(w *twins) { w.rebootNodes(time.Minute) }},
+	{name: "rebooted", nodes: 3, margin: 55 * time.Second, cause: func(w *twins) { w.rebootNodes(15 * time.Second) }},
+	{name: "powered-off", nodes: 3, margin: 55 * time.Second, cause: func(w *twins) { w.rebootNodes(time.Minute) }},
 	{name: "quorum-lost", nodes: 2, margin: 25 * time.Second, cause: (*twins).loseNode},
 	{name: "quorum-cut", nodes: 2, margin: 25 * time.Second, cause: func(w *twins) { w.cutNode() }},
 	{name: "cut-from-peers", nodes: 3, margin: 55 * time.Second, cause: func(w *twins) {
