@@ -183,13 +183,13 @@ func (r *clientRegistry) abandonedMembers(now time.Time) map[memberKey]ownMember
 	return abandoned
 }
 
-// silences returns how long ago this sidecar last heard from each member.
+// silences returns how long ago this sidecar last heard from each member that is connected to it.
 func (r *clientRegistry) silences(now time.Time) core.Silences {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	silences := core.Silences{}
 	for key, m := range r.members {
-		if !m.hasLeft() {
+		if !m.hasLeft() && m.isConnected() {
 			silences[core.HashMember(key.group, key.id)] = now.Sub(m.heardAt)
 		}
 	}

@@ -20,6 +20,8 @@ const (
 // closedSessions is the set of member connections that clients have closed since activation.
 type closedSessions struct{ newer, older map[Session]bool }
 
+func (c closedSessions) has(id Session) bool { return c.newer[id] || c.older[id] }
+
 // SessionClosed records that a client has closed a connection that it used as a group member.
 func (s *State) SessionClosed(id Session) {
 	if c := &s.closedSessions; len(c.newer) >= maxClosedSessions || c.newer == nil {
@@ -34,6 +36,7 @@ type connectionHistory struct {
 	sender      sender // of the last request; differs from identity once a static member has restarted elsewhere
 	connections []connectionUse
 	release     memberRelease
+	isReported  bool // a sidecar has listed the member as its own (see State.ExtendSessions)
 }
 
 // sender identifies where a request came from: the client id, the client's host and the sidecar that received it.
@@ -67,8 +70,7 @@ func (s *State) hasDisconnected(p *connectionHistory, within time.Duration) bool
 	}
 	last := p.connections[len(p.connections)-1].at
 	return !slices.ContainsFunc(p.connections, func(use connectionUse) bool {
-		return last.Sub(use.at) <= within &&
-			!s.closedSessions.newer[use.session] && !s.closedSessions.older[use.session]
+		return last.Sub(use.at) <= within && !s.closedSessions.has(use.session)
 	})
 }
 

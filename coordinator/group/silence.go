@@ -34,10 +34,14 @@ type Silences map[MemberHash]time.Duration
 type memberSession struct {
 	*timer
 	group, member string
-	heard         bool // since the activation
+	instance      *string
+	history       *connectionHistory
 }
 
 func (m memberSession) hash() MemberHash { return HashMember(m.group, m.member) }
+
+// wasHeard reports whether the member has sent a request since the activation.
+func (m memberSession) wasHeard() bool { return len(m.history.connections) > 0 }
 
 // memberSessions iterates over the sessions of all members, except those that wait for a response.
 func (s *State) memberSessions() iter.Seq[memberSession] {
@@ -46,11 +50,11 @@ func (s *State) memberSessions() iter.Seq[memberSession] {
 			switch m := t.handler.(type) {
 			case *member:
 				parked := m.join.isParked() || m.sync.isParked()
-				if !parked && !yield(memberSession{t, m.group.group.id, m.id, len(m.connections) > 0}) {
+				if !parked && !yield(memberSession{t, m.group.group.id, m.id, m.instance, &m.connectionHistory}) {
 					return
 				}
 			case *consumerMember:
-				if !yield(memberSession{t, m.owner.group.id, m.id, len(m.connections) > 0}) {
+				if !yield(memberSession{t, m.owner.group.id, m.id, m.instance, &m.connectionHistory}) {
 					return
 				}
 			}
@@ -62,7 +66,7 @@ func (s *State) memberSessions() iter.Seq[memberSession] {
 func (s *State) SilentMembers(now time.Time) Silences {
 	silent := Silences{}
 	for m := range s.memberSessions() {
-		if d := m.timeout - m.at.Sub(now); (d >= silentAfter || !m.heard) && len(silent) < maxSilentMembers {
+		if d := m.timeout - m.at.Sub(now); (d >= silentAfter || !m.wasHeard()) && len(silent) < maxSilentMembers {
 			silent[m.hash()] = d
 		}
 	}
@@ -75,6 +79,7 @@ func (s *State) SilentMembers(now time.Time) Silences {
 // Clients back off while there is no coordinator, so every member gets at least as long as the failover took.
 func (s *State) InheritSessions(now time.Time, silent Silences, reportedAt, lostAt time.Time) {
 	least := max(0, now.Sub(lostAt)) + failoverMargin
+	s.reconnectBy = now.Add(least)
 	for _, m := range slices.Collect(s.memberSessions()) {
 		silence := now.Sub(lostAt)
 		if d, listed := silent[m.hash()]; listed {
@@ -87,7 +92,13 @@ func (s *State) InheritSessions(now time.Time, silent Silences, reportedAt, lost
 // ExtendSessions counts the members' sessions from when their own sidecar last heard from them, if that is later.
 func (s *State) ExtendSessions(now time.Time, heard Silences) {
 	for m := range s.memberSessions() {
-		if d, listed := heard[m.hash()]; listed && m.timeout-d > m.at.Sub(now) {
+		d, listed := heard[m.hash()]
+		if !listed {
+			continue
+		}
+
+		m.history.isReported = true
+		if m.timeout-d > m.at.Sub(now) {
 			m.at = now.Add(m.timeout - d)
 		}
 	}

@@ -67,6 +67,7 @@ type State struct {
 	sweepTimer     timer
 	sweep          sweep
 	closedSessions closedSessions
+	reconnectBy    time.Time                     // when live members or their sidecars have shown up; zero without InheritSessions
 	unverified     map[string]*unverifiedCommits // by topic
 	controls       map[string]*control           // by group
 	controlChanges uint64
@@ -144,6 +145,7 @@ func (s *State) Deactivate() {
 	s.sweepTimer = timer{handler: &s.sweep}
 	s.sweep = sweep{}
 	s.closedSessions = closedSessions{}
+	s.reconnectBy = time.Time{}
 	s.unverified = nil
 	s.controls = nil
 	s.changedControls = nil

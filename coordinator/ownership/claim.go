@@ -3,6 +3,7 @@ package ownership
 import (
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
@@ -146,7 +147,13 @@ func (m *Machine) noteClaim(e *entry, g *UpstreamGroup) {
 		m.status.ClaimsLost++
 		m.lapse(e)
 	}
-	m.replaceStaticMembers(e, g)
+
+	// The first Read cannot tell who came last. A direct consumer may have stopped, and a live member succeeded it.
+	if e.claim.wasRead {
+		m.replaceStaticMembers(e, g)
+	} else {
+		m.state.ExpireDisconnectedInstances(e.id, slices.Collect(maps.Values(g.WaitingInstances)))
+	}
 	e.claim.noteDescription(g, m.now)
 }
 

@@ -49,6 +49,7 @@ type claim struct {
 	retryAt     time.Time // when to try again after that
 
 	// The last Read.
+	wasRead     bool              // there has been one in this activation
 	holderID    string            // the placeholder's member id
 	waiting     []string          // the direct consumers that it keeps from reading
 	instances   map[string]string // of the static ones among them, by member id
@@ -169,6 +170,7 @@ func (c *claim) noteDescription(g *UpstreamGroup, now time.Time) {
 		c.fenced = false
 	}
 
+	c.wasRead = true
 	c.holderID = g.HolderID
 	c.waiting = g.Waiting
 	c.instances = g.WaitingInstances

@@ -109,6 +109,13 @@ func (m *Machine) startScan() {
 			m.entryOf(id)
 		}
 	}
+
+	// Nor does a claimed group with static members: only after its first Read is a direct consumer known to be new.
+	for _, id := range m.state.GroupsWithStaticMembers() {
+		if m.hasInheritedClaim(id) {
+			m.entryOf(id)
+		}
+	}
 }
 
 // tickScan does the periodic work if it is due, takes the next step of a walk, and sets the time of its next call.
