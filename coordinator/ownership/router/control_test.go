@@ -102,7 +102,7 @@ func TestUnusedGroupIsReleasedAfterAMinuteUnlessPaused(t *testing.T) {
 		w.Failover()
 		expectAfter(10*time.Minute, "offset-sidecar.shop")
 		w.ExpectEqual(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
-		if got := w.Report().Summary; !strings.Contains(got, "exclusive because it is paused") || !strings.Contains(got, "handover g") {
+		if got := w.Report().Summary; !strings.Contains(got, "exclusive because it is paused") || !strings.Contains(got, "handover --execute g") {
 			t.Errorf("the summary is %q", got)
 		}
 		expectCommand(w, group.ResumeAction, "NONE", "")
