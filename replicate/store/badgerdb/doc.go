@@ -2,7 +2,7 @@
 // uses the returned *badger.DB through its public API.
 //
 // Each section below describes one workaround and names the tests that fail if it stops working. Tests marked (store)
-// are in that package. The workarounds were written for badger 4.9.6, ristretto 2.2.0 and golang.org/x/sys 0.50.0, and
+// are in that package. The workarounds were written for badger 4.9.6, ristretto 2.4.2 and golang.org/x/sys 0.50.0, and
 // TestWorkaroundDependenciesArePinned fails if go.mod requires anything else. Review this page before upgrading them.
 //
 // # Verifying files before open
