@@ -213,11 +213,11 @@ func (c *conn) awaitResponseHeader(s *slot) (size int, err error) {
 }
 
 // awaitDial waits until the slot's upstream connection has been dialed, and returns the error of that. Only an
-// idempotent request gives up after timeout, because the request is still sent if the dial succeeds later.
+// idempotent request gives up, after timeout or dialTimeout, because it is still sent if the dial succeeds later.
 func (c *conn) awaitDial(s *slot, timeout time.Duration) error {
 	var until time.Time
 	if s.idempotent {
-		until = time.Now().Add(timeout)
+		until = time.Now().Add(min(timeout, dialTimeout))
 	}
 
 	for !s.upstream.dialDone() {

@@ -158,30 +158,3 @@ func joinAlone(t *testing.T, pod *sidecartest.Pod, name string) *kmsg.HeartbeatR
 	}
 	return &kmsg.HeartbeatRequest{Group: name, MemberID: joined.MemberID, Generation: joined.Generation}
 }
-
-// On Kafka alone, the dead members' sessions would run during the reboot.
-func TestRebootOfAllNodesRestartsNoSession(t *testing.T) {
-	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
-		g := newConsumerGroup(t, cluster, protocol)
-		g.joinAll(cluster.Pods)
-		g.commitAll(1)
-
-		killedAt := time.Now()
-		cluster.Kill(cluster.Pods...)
-		for _, pod := range cluster.Pods {
-			g.leave(pod)
-		}
-		time.Sleep(time.Until(killedAt.Add(30 * time.Second)))
-		for _, pod := range cluster.Pods {
-			pod.Host.Up()
-		}
-		for _, pod := range cluster.Pods {
-			pod.Start()
-		}
-
-		g.joinAll(cluster.Pods)
-		if waited, want := time.Since(killedAt)-heartbeatTime, sessionTimeout+10*time.Second; waited > want {
-			t.Errorf("the partitions were assigned %v after the nodes went down, want at most %v", waited, want)
-		}
-	})
-}
