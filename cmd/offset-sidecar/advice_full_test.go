@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -26,7 +27,16 @@ func TestAdviceHelpsAMemberThatHasCommittedNothing(t *testing.T) {
 			client.PauseFetchPartitions(map[string][]int32{troubledTopic: {0}})
 		}))
 		a.awaitStatus("uncommitted")
-		a.follow(byHand{"if not": func() {}, "restart it meanwhile": a.restartConsumer})
+
+		// The pause that follows "if not" waits for the restart.
+		var restart sync.WaitGroup
+		restartSoon := func() {
+			restart.Go(func() {
+				time.Sleep(20 * time.Second)
+				a.restartConsumer()
+			})
+		}
+		a.follow(byHand{"if not": restartSoon, "restart it meanwhile": restart.Wait})
 		a.expectRecovery()
 	})
 }
