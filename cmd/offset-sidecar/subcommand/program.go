@@ -158,9 +158,10 @@ func (c *Invocation) CaptureSignals() {
 func (c *Invocation) Interruptible() (context.Context, context.CancelFunc) {
 	c.CaptureSignals()
 	ctx, cancel := context.WithCancel(c.Context.Context)
+	signals := c.Signals // Report replaces c.Program
 	go func() {
 		select {
-		case <-c.Signals:
+		case <-signals:
 			cancel()
 		case <-ctx.Done():
 		}
