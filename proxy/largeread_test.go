@@ -120,12 +120,11 @@ func TestRequestBehindAbandonedResponseIsRetried(t *testing.T) {
 		connect := startWithMemoryForOneList(t, freezeInList(t), net.Conn.Write)
 		_, readFirst := askForList(connect(0))
 		c := connect(0)
-		starts, readSecond := askForList(c)
+		_, readSecond := askForList(c)
 		c.send(2, metadataFor(bigkafka.Topic(0)))
 
 		time.Sleep(6 * time.Second)
 		go func() { _ = readFirst() }()
-		<-starts
 		if err := readSecond(); err != nil {
 			t.Fatal(err)
 		}

@@ -39,6 +39,7 @@ func askForList(c *client) (starts chan struct{}, readRest func() error) {
 	}()
 	synctest.Wait()
 	return starts, func() error {
+		<-starts
 		_, err := io.CopyN(io.Discard, c, int64(binary.BigEndian.Uint32(size[:])))
 		return err
 	}
