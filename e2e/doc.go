@@ -35,9 +35,9 @@
 //
 // # Guarantees
 //
-// Each row of docs/guarantees.md names at least one test that .ci/run runs. Most of those run three sidecars and
-// franz-go clients on a fake network, with a fake broker. The tests after a semicolon use real Kafka, and are left to
-// the slower commands. All use default settings, unless the row's condition needs others.
+// internal/repocheck/guarantees_list_test.go lists the tests of each row of docs/guarantees.md. .ci/run runs at least
+// one for each row, in most cases with three sidecars and franz-go clients on a fake network, and a fake broker. The
+// slower commands run the others, with real Kafka. All use default settings, unless the row's condition needs others.
 //
 // # Support
 //

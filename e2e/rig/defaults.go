@@ -17,7 +17,7 @@ const defaultJoinDelay = 3 * time.Second
 // allowedFlags maps the name of each test that has called UseDefaults to the flags that it may set.
 var allowedFlags sync.Map
 
-// UseDefaults makes the sidecars of a top-level test run with default settings, as every test in docs/guarantees.md
+// UseDefaults makes the sidecars of a top-level test run with default settings, as every test of a guarantee
 // must. The test fails if it, or a helper, passes a flag other than --cluster and those in conditions, which are the
 // ones that its guarantee requires.
 func UseDefaults(t *testing.T, conditions ...string) {

@@ -1,3 +1,3 @@
 // Package repocheck has only tests, which check the repository as a whole: its imports, the purity of its state
-// machines, and the links of its manual.
+// machines, the links of its manual, and that each guarantee has a test.
 package repocheck

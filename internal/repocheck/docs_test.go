@@ -5,7 +5,6 @@ package repocheck
 import (
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -21,7 +20,6 @@ var (
 	heading      = regexp.MustCompile(`(?m)^#{1,6} +(.+)$`)
 	markdownLink = regexp.MustCompile(`\]\(([^)\s]+)[^)]*\)|(?m)^\[[^\]]+\]: +(\S+)|\b(?:src|href)="([^"]+)"`)
 	linkedText   = regexp.MustCompile(`\[([^\]]*)\]\([^)]*\)`)
-	testName     = regexp.MustCompile(`\bTest[A-Z]\w+`)
 	notInAnchor  = regexp.MustCompile(`[^\pL\pN_ -]`)
 
 	// docsPath matches a page of the manual that is named from the repository root, with or without an anchor.
@@ -52,34 +50,6 @@ func TestMarkdownLinksResolve(t *testing.T) {
 	}
 	if links < 50 {
 		t.Errorf("found only %d links", links)
-	}
-}
-
-func TestGuaranteesNameExistingTests(t *testing.T) {
-	files := textFiles(t)
-	source := strings.Join(slices.Collect(maps.Values(files)), "\n")
-	names := testName.FindAllString(files["docs/guarantees.md"], -1)
-	if len(names) == 0 {
-		t.Fatal("docs/guarantees.md names no test")
-	}
-	for _, name := range names {
-		if !strings.Contains(source, "\nfunc "+name+"(") {
-			t.Errorf("docs/guarantees.md names %s, which does not exist", name)
-		}
-	}
-}
-
-// A setting that makes a test faster or simpler can hide a fault that users would meet.
-func TestGuaranteesAreTestedWithDefaultSettings(t *testing.T) {
-	files := textFiles(t)
-	for _, name := range testName.FindAllString(files["docs/guarantees.md"], -1) {
-		for file, text := range files {
-			_, rest, _ := strings.Cut(text, "\nfunc "+name+"(")
-			body, _, _ := strings.Cut(rest, "\n}\n")
-			if strings.Contains(body, "rig.") && !strings.Contains(body, "rig.UseDefaults(") {
-				t.Errorf("%s: docs/guarantees.md names %s, so it must call rig.UseDefaults", file, name)
-			}
-		}
 	}
 }
 

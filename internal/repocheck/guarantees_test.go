@@ -10,6 +10,7 @@ import (
 	"go/parser"
 	"go/token"
 	"io"
+	"maps"
 	"os"
 	"path"
 	"regexp"
@@ -26,8 +27,36 @@ func TestEachGuaranteeHasATestThatCIRuns(t *testing.T) {
 	files := textFiles(t)
 	files[".ci/run"] = string(script)
 
-	if err := checkGuarantees(files); err != nil {
+	if err := checkGuarantees(files, guaranteeTests); err != nil {
 		t.Error(err)
+	}
+}
+
+// A setting that makes a test faster or simpler can hide a fault that users would meet.
+func TestGuaranteesAreTestedWithDefaultSettings(t *testing.T) {
+	files := textFiles(t)
+	for _, name := range slices.Concat(slices.Collect(maps.Values(guaranteeTests))...) {
+		for file, text := range files {
+			_, rest, _ := strings.Cut(text, "\nfunc "+name+"(")
+			body, _, _ := strings.Cut(rest, "\n}\n")
+			if strings.Contains(body, "rig.") && !strings.Contains(body, "rig.UseDefaults(") {
+				t.Errorf("%s: %s tests a guarantee, so it must call rig.UseDefaults", file, name)
+			}
+		}
+	}
+}
+
+func TestGuaranteeCheckComparesTheTableWithTheList(t *testing.T) {
+	err := checkGuarantees(map[string]string{
+		".ci/run":            "go test ./...\n",
+		"docs/guarantees.md": guaranteesHeader + "\n|---|---|\n| It is new. | None |\n",
+		"p/a_test.go":        "package p\nfunc TestIt(t *testing.T) {}",
+	}, map[string][]string{"It is old.": {"TestIt"}})
+
+	for _, want := range []string{`"It is new." has no test`, `lacks the guarantee "It is old."`} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got the error %v, want %q", err, want)
+		}
 	}
 }
 
@@ -36,43 +65,44 @@ func TestGuaranteeCheckRejectsTestsThatCIMayNotRun(t *testing.T) {
 	const e2e = "//go:build e2e\n\n" + plain
 	withBody := func(body string) string { return strings.Replace(plain, "{}", "{ "+body+" }", 1) }
 
-	for name, c := range map[string]struct{ cell, file, source, want string }{
-		"a unit test":             {"`TestIt`", "p/a_test.go", plain, ""},
-		"a core test":             {"`TestIt`", "e2e/core/a_test.go", e2e, ""},
-		"one of two":              {"`TestSlow`, `TestIt`", "p/a_test.go", plain, ""},
+	for name, c := range map[string]struct{ tests, file, source, want string }{
+		"a unit test":             {"TestIt", "p/a_test.go", plain, ""},
+		"a core test":             {"TestIt", "e2e/core/a_test.go", e2e, ""},
+		"one of two":              {"TestSlow TestIt", "p/a_test.go", plain, ""},
 		"no test":                 {"", "p/a_test.go", plain, "has no test"},
-		"a missing test":          {"`TestIt`, `TestGone`", "p/a_test.go", plain, "TestGone does not exist"},
-		"a comment":               {"`TestIt`", "p/a_test.go", "package p\n/*\nfunc TestIt() {}\n*/", "does not exist"},
-		"not in a test file":      {"`TestIt`", "p/a.go", plain, "does not exist"},
-		"the tag full":            {"`TestSlow`", "p/a_test.go", plain, "has no test"},
-		"another e2e package":     {"`TestIt`", "e2e/seek/a_test.go", e2e, "has no test"},
-		"another platform":        {"`TestIt`", "p/a_darwin_test.go", plain, "has no test"},
-		"another module":          {"`TestIt`", "e2e/collector/a_test.go", plain, "has no test"},
-		"testdata":                {"`TestIt`", "p/testdata/a_test.go", plain, "has no test"},
-		"a skip":                  {"`TestIt`", "p/a_test.go", withBody("if slow { t.SkipNow() }"), "has no test"},
-		"a skip in a helper":      {"`TestIt`", "p/a_test.go", withBody("needsRoot(t)"), "has no test"},
-		"a skip in a method":      {"`TestIt`", "p/a_test.go", withBody("f.needsDisk()"), "has no test"},
-		"a skip in another place": {"`TestIt`", "p/a_test.go", withBody("rig.LongOnly(t)"), "has no test"},
+		"a missing test":          {"TestIt TestGone", "p/a_test.go", plain, "TestGone does not exist"},
+		"a comment":               {"TestIt", "p/a_test.go", "package p\n/*\nfunc TestIt() {}\n*/", "does not exist"},
+		"not in a test file":      {"TestIt", "p/a.go", plain, "does not exist"},
+		"the tag full":            {"TestSlow", "p/a_test.go", plain, "has no test"},
+		"another e2e package":     {"TestIt", "e2e/seek/a_test.go", e2e, "has no test"},
+		"another platform":        {"TestIt", "p/a_darwin_test.go", plain, "has no test"},
+		"another module":          {"TestIt", "e2e/collector/a_test.go", plain, "has no test"},
+		"testdata":                {"TestIt", "p/testdata/a_test.go", plain, "has no test"},
+		"a skip":                  {"TestIt", "p/a_test.go", withBody("if slow { t.SkipNow() }"), "has no test"},
+		"a skip in a helper":      {"TestIt", "p/a_test.go", withBody("needsRoot(t)"), "has no test"},
+		"a skip in a method":      {"TestIt", "p/a_test.go", withBody("f.needsDisk()"), "has no test"},
+		"a skip in another place": {"TestIt", "p/a_test.go", withBody("rig.LongOnly(t)"), "has no test"},
 	} {
 		err := checkGuarantees(map[string]string{
 			".ci/run":            "go test ./...\n# e2e ./e2e/seek\ne2e ./e2e/core\n",
-			"docs/guarantees.md": guaranteesHeader + "\n|---|---|---|\n| It works. | | " + c.cell + " |\n",
+			"docs/guarantees.md": guaranteesHeader + "\n|---|---|\n| It works. Really. | None |\n",
 			"e2e/rig/rig.go":     "package rig\nfunc LongOnly(t *testing.T) { t.Skip() }",
 			"p/slow_test.go":     "//go:build full\n\npackage p\nfunc TestSlow(t *testing.T) {}",
 			"p/helpers_test.go":  "package p\nfunc needsRoot(t T) { rig.LongOnly(t) }\nfunc (F) needsDisk() { t.Skip() }",
 			c.file:               c.source,
-		})
+		}, map[string][]string{"It works.": strings.Fields(c.tests)})
 		if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got the error %v, want %q", name, err, c.want)
 		}
 	}
 }
 
-const guaranteesHeader = "| Guarantee | Condition | Test |"
+const guaranteesHeader = "| Guarantee | Condition |"
 
-// checkGuarantees returns an error for each test in the table that does not exist, and for each row that has no test
-// that .ci/run always runs. files has the repository's texts by their paths.
-func checkGuarantees(files map[string]string) error {
+// checkGuarantees returns an error for each row of the table that has no test that .ci/run always runs, and for each
+// listed test or guarantee that does not exist. files has the repository's texts by their paths, and listed is like
+// guaranteeTests.
+func checkGuarantees(files map[string]string, listed map[string][]string) error {
 	_, rest, _ := strings.Cut(files["docs/guarantees.md"], guaranteesHeader+"\n")
 	table, _, _ := strings.Cut(rest, "\n\n")
 	rows := strings.Split(strings.TrimSpace(table), "\n")[1:]
@@ -85,10 +115,13 @@ func checkGuarantees(files map[string]string) error {
 	}
 
 	var problems []error
+	withoutRow := maps.Clone(listed)
 	for _, row := range rows {
-		guarantee, _, _ := strings.Cut(strings.TrimPrefix(row, "| "), " |")
+		guarantee := strings.SplitAfter(strings.TrimPrefix(row, "| "), ".")[0]
+		delete(withoutRow, guarantee)
+
 		isCovered := false
-		for _, name := range testName.FindAllString(row, -1) {
+		for _, name := range listed[guarantee] {
 			tests := functions.tests(name)
 			if len(tests) == 0 {
 				problems = append(problems, fmt.Errorf("the guarantee %q: %s does not exist", guarantee, name))
@@ -101,8 +134,11 @@ func checkGuarantees(files map[string]string) error {
 		}
 		if !isCovered {
 			problems = append(problems, fmt.Errorf("the guarantee %q has no test that .ci/run runs: "+
-				"name one without a build tag, or in e2e/core, that never skips", guarantee))
+				"add one to guaranteeTests that has no build tag or is in e2e/core, and never skips", guarantee))
 		}
+	}
+	for guarantee := range withoutRow {
+		problems = append(problems, fmt.Errorf("docs/guarantees.md lacks the guarantee %q of guaranteeTests", guarantee))
 	}
 	return errors.Join(problems...)
 }
