@@ -93,10 +93,11 @@ func (a *app) installed() string {
 
 // A user runs the guides' own commands to add the sidecars to a running application, and to remove them again.
 func TestEachPathOfTheGuide(t *testing.T) {
+	const recommended = "Installing with `manifest`"
 	const withKustomize = "kustomize build overlays/staging | kubectl apply -f -"
 	const removeComponent = "sed -i '/^components:/d; /sidecar$/d' overlays/staging/kustomization.yaml\n"
 	for heading, path := range map[string]struct{ name, deployOriginal, removal string }{
-		"With kubectl":            {"orders", "kubectl apply -f k8s", "With kubectl"},
+		recommended:               {"orders", "kubectl apply -f k8s", "With kubectl"},
 		"With Kustomize":          {"staging-orders", withKustomize, "With Kustomize"},
 		"With Argo CD":            {"staging-orders", withKustomize, "With Kustomize"},
 		"As a Helm post-renderer": {"orders", "helm install orders ./my-chart", "With the Helm post-renderer"},
@@ -106,9 +107,11 @@ func TestEachPathOfTheGuide(t *testing.T) {
 			a := newApp(t)
 			a.name = "orders"
 			files := a.guideFiles()
-			steps := a.guideBlocks("Installing with `manifest`")
-			createToken := steps[1]
-			addSidecar := strings.Join(a.guideBlocks(heading), "")
+			steps := a.guideBlocks(recommended)
+			createToken, addSidecar, checkResult := steps[1], steps[2], steps[3]
+			if heading != recommended {
+				addSidecar = strings.Join(a.guideBlocks(heading), "")
+			}
 			adjustments := []string{"deploy/orders", "deploy/" + path.name}
 			switch heading {
 			case "With Argo CD":
@@ -134,7 +137,7 @@ func TestEachPathOfTheGuide(t *testing.T) {
 				return err
 			})
 			a.checkedReports = len(a.records.since(0)) // the delays so far are those of the first start
-			a.orderly("add the sidecars", 3, func() { run(createToken, addSidecar, steps[2]) })
+			a.orderly("add the sidecars", 3, func() { run(createToken, addSidecar, checkResult) })
 
 			run("kubectl create secret generic orders-sidecars-login")
 			run(strings.Join(a.pageBlocks("guides/migrating.md", path.removal), removeComponent))
