@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -109,6 +110,9 @@ func leafCommands(prefix string, commands []*cli.Command) (leaves []commandDoc) 
 		}
 		leaf := commandDoc{Command: c, path: prefix + c.Name}
 		for _, f := range c.Flags {
+			if visible, ok := f.(cli.VisibleFlag); ok && !visible.IsVisible() {
+				continue
+			}
 			name := f.Names()[0]
 			switch f.(type) {
 			case *cli.StringFlag, *cli.StringSliceFlag, *cli.BoolFlag, *cli.DurationFlag, *cli.IntFlag, *cli.GenericFlag:
@@ -175,15 +179,28 @@ func commandSections(commands []commandDoc) string {
 			page.WriteString("\n" + flagTableHeader + rows)
 		}
 	}
-	var shared []string
-	for f, paths := range usedBy {
-		if len(paths) >= minShared {
-			shared = append(shared, f.row+" "+strings.Join(paths, ", ")+" |\n")
-		}
+	maps.DeleteFunc(usedBy, func(_ flagDoc, paths []string) bool { return len(paths) < minShared })
+	return page.String() + "\n## Shared flags\n\n" + flagTableHeader + sharedRows(usedBy)
+}
+
+// sharedRows returns the rows of the shared flags. The synopses show which commands have a flag, so a row names its
+// commands only if the flag has several rows.
+func sharedRows(usedBy map[flagDoc][]string) string {
+	rowCounts := map[string]int{}
+	for f := range usedBy {
+		rowCounts[f.name]++
 	}
-	slices.Sort(shared)
-	page.WriteString("\n## Shared flags\n\n| Flag | Default | Description | Commands |\n|---|---|---|---|\n")
-	return page.String() + strings.Join(shared, "")
+
+	var rows []string
+	for f, paths := range usedBy {
+		row := f.row
+		if rowCounts[f.name] > 1 {
+			row = strings.TrimSuffix(row, "|") + "(" + strings.Join(paths, ", ") + ") |"
+		}
+		rows = append(rows, row+"\n")
+	}
+	slices.Sort(rows)
+	return strings.Join(rows, "")
 }
 
 func TestManualShowsWhatDevPrints(t *testing.T) {

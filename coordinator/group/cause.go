@@ -37,7 +37,7 @@ const (
 	CoordinatorChanged RebalanceReason = "taken_over"       // the rebalance started under a previous coordinator
 	MemberRestarted    RebalanceReason = "came_back"        // a restarted client could not inherit its old assignment
 	NotRevoked         RebalanceReason = "not_revoked"      // the member did not revoke partitions in time (KIP-848)
-	TopicsChanged      RebalanceReason = "topics_changed"   // topics or partitions were added or removed (KIP-848)
+	TopicsChanged      RebalanceReason = "topics_changed"   // a topic or partition was added or removed (KIP-848)
 	SeekOrPause        RebalanceReason = "seek_or_pause"    // an operator ran a seek, pause or resume
 )
 

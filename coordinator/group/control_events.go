@@ -32,7 +32,7 @@ type Event struct {
 	// Automatic is set for a resume at the end of a timed pause.
 	Automatic bool `json:"automatic,omitempty"`
 
-	// MaybeOwn is set only by 0.3.0, for an overwrite of offsets that it had probably written itself.
+	// MaybeOwn is set only in old events, for an overwrite of offsets that the sidecars had probably written themselves.
 	MaybeOwn bool `json:"maybe_own,omitempty"`
 }
 

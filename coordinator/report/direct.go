@@ -23,7 +23,7 @@ type Observation struct {
 	LastMove     time.Time `json:"last_move,omitzero"`              // when the history last shows an offset change
 	MoveInterval float64   `json:"move_interval_seconds,omitempty"` // the median time between changes
 
-	// RecentDepartures counts the members that were seen to leave in the last six minutes.
+	// RecentDepartures is the number of members that were seen to leave in the last six minutes.
 	RecentDepartures int `json:"recent_departures,omitempty"`
 
 	// ClockSkew is how far the brokers' clock is ahead of this host's. All times are corrected for it.

@@ -46,7 +46,7 @@ type Report struct {
 	ownership.Conflict
 	// DiskFull is set if the active sidecar rejects the group's writes for lack of space.
 	DiskFull bool `json:"disk_full,omitempty"`
-	// Released is set if the sidecars have released the group, so that Offsets may be older than the upstream's.
+	// Released is set if the sidecars have released the group, so that its offsets may be older than the upstream's.
 	Released bool `json:"released,omitempty"`
 
 	// MissingTopics are the group's committed or subscribed topics that do not exist upstream or are hidden by ACLs.
@@ -63,7 +63,7 @@ type Report struct {
 	// The offsets that have not advanced for some time, although they have lag.
 	Stuck  []lag.Stuck   `json:"stuck,omitempty"`
 	Stalls []lag.Stuck   `json:"stalls,omitempty"` // the offsets at which current or former members have stalled
-	Events []group.Event `json:"events,omitempty"` // seeks, pauses and resumes, newest last
+	Events []group.Event `json:"events,omitempty"` // its seeks, pauses and resumes, newest last
 
 	// The most members that a partition without an offset has recently lost.
 	FailedStarts int `json:"failed_starts,omitempty"`

@@ -365,9 +365,8 @@ var All = []Setting{
 		Usage: "maximum number of members in a group",
 		set:   func(c *Config, v string) error { return parseInt(&c.Coordinator.Group.MaxSize, v, 1, math.MaxInt32) }},
 	{Name: "group-protocols", Default: "classic,consumer", Arg: "classic[,consumer]",
-		Usage: "group protocols offered to clients; " +
-			"set it to classic before rolling back to a version without the consumer protocol (KIP-848)",
-		set: func(c *Config, v string) error { return parseGroupProtocols(&c.Proxy.ConsumerProtocol, v) }},
+		Usage: "group protocols offered to clients; consumer is that of KIP-848",
+		set:   func(c *Config, v string) error { return parseGroupProtocols(&c.Proxy.ConsumerProtocol, v) }},
 	{Name: "group-consumer-session-timeout", Default: "45s", Arg: "TIME",
 		Usage: "session timeout of KIP-848 members (group.protocol=consumer)",
 		set: func(c *Config, v string) error {

@@ -33,7 +33,7 @@ var errCheckFailed = errors.New("the group is not ready to be migrated")
 type AdoptionStatus struct {
 	Group   string `json:"group"`
 	OK      bool   `json:"ok"`      // whether the group can be migrated
-	Verdict string `json:"verdict"` // why, and what to do
+	Verdict string `json:"verdict"` // the reason, and what to do
 	// Upstream is the version of the upstream cluster.
 	Upstream string `json:"upstream"`
 	// Sidecar is the version that the sidecar presents to clients, or "" if none is running.
