@@ -12,7 +12,7 @@ import (
 // but a higher one that had been rewound skips them.
 
 // readKafka chooses between Kafka's offset and the sidecars' in each partition.
-func (p *undoPlan) readKafka(snapshot *offsetslog.Snapshot) {
+func (p *undoPlan) readKafka(snapshot *offsetslog.Snapshot, clock *brokerClock) {
 	p.kafka = *snapshot
 	if !snapshot.LastDeletion.IsZero() {
 		p.lastDeletion = snapshot.LastDeletion
@@ -27,7 +27,7 @@ func (p *undoPlan) readKafka(snapshot *offsetslog.Snapshot) {
 	}
 	for partition, theirs := range p.kafka.Commits {
 		own := p.offsets[partition]
-		if p.prefersKafka(own, theirs, isCopy[partition]) {
+		if p.prefersKafka(own, theirs, isCopy[partition] || clock.isBehind) {
 			p.useKafka(partition)
 		} else {
 			p.useSidecars(partition)
@@ -36,8 +36,8 @@ func (p *undoPlan) readKafka(snapshot *offsetslog.Snapshot) {
 }
 
 // prefersKafka reports whether to restore theirs, Kafka's last commit up to the plan's time, rather than own, the
-// sidecars'. isCopy means that the sidecars' history has theirs too.
-func (p *undoPlan) prefersKafka(own pastOffset, theirs group.Commit, isCopy bool) bool {
+// sidecars'. mayBeLater means that by the sidecars' clock, theirs may be after that time.
+func (p *undoPlan) prefersKafka(own pastOffset, theirs group.Commit, mayBeLater bool) bool {
 	switch {
 	case own.isMissing():
 		return true
@@ -58,8 +58,8 @@ func (p *undoPlan) prefersKafka(own pastOffset, theirs group.Commit, isCopy bool
 		return false
 	}
 
-	// If the sidecars have that commit too, their clock puts it after the time. It is then only safe if it is lower.
-	return !isCopy || rewinds(theirs, own.Commit)
+	// A commit from after the time is only safe if it is lower.
+	return !mayBeLater || rewinds(theirs, own.Commit)
 }
 
 // addMissingInKafka handles the partitions in which Kafka's history has no commit up to the time.

@@ -177,13 +177,14 @@ func addKafkaHistory(
 	}
 
 	return readKafkaHistory(ctx, c, client, q, p.local, func(log *offsetslog.Log) error {
-		snapshot, err := log.AsOf(ctx, p.then, p.currentPartitions(q), isWanted)
+		clock := newBrokerClock(p.local)
+		snapshot, err := log.AsOf(ctx, p.then, p.currentPartitions(q), isWanted, clock.check)
 		if err != nil {
 			return err
 		}
 
 		p.offsetsPartition = log.Partition
-		p.readKafka(snapshot)
+		p.readKafka(snapshot, clock)
 		return nil
 	})
 }

@@ -45,8 +45,10 @@ func planOf(sidecars, kafka commits, prepare func(*undoPlan)) *undoPlan {
 	snapshot := &offsetslog.Snapshot{
 		Commits: map[group.Partition]group.Commit{}, Missing: map[group.Partition]time.Time{}, Compacted: true,
 	}
+	clock := newBrokerClock(p.local)
 	for _, c := range historyOf(kafka).Commits {
 		snapshot.Missing[c.TopicPartition()] = c.At
+		clock.check(c)
 	}
 	for _, c := range historyOf(kafka).AsOf(p.then) {
 		snapshot.Commits[c.TopicPartition()] = c
@@ -57,7 +59,7 @@ func planOf(sidecars, kafka commits, prepare func(*undoPlan)) *undoPlan {
 			snapshot.Deleted = map[string]bool{c.Topic: true}
 		}
 	}
-	p.readKafka(snapshot)
+	p.readKafka(snapshot, clock)
 	return p
 }
 
@@ -110,6 +112,19 @@ func TestUndoTakesKafkasHistoryOnlyIfItKnowsMore(t *testing.T) {
 		"one partition compacted": {commits{{0, 2, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, nil, "0:5 1:2"},
 		"before the handover":     {commits{{0, 5, 120}, {0, 2, 20}}, commits{{0, 9, 150}}, handedOver, "0:2"},
 		"transaction not copied":  {commits{{0, 9, 101}, {0, 5, 99}}, commits{{0, 9, 100}}, transactional, "0:9"},
+	}.check(t)
+}
+
+func TestUndoSkipsNothingIfTheBrokersClockIsBehind(t *testing.T) {
+	thinned := commits{{0, 9, 150}, {0, 8, 140}, {0, 2, 20}}
+	undoCases{
+		"the clocks agree":       {thinned, commits{{0, 9, 152}, {0, 5, 95}}, nil, "0:5"},
+		"a copy is early":        {thinned, commits{{0, 9, 140}, {0, 5, 95}}, nil, "0:2"},
+		"a thinned one is early": {commits{{0, 9, 150}, {0, 6, 140}, {0, 2, 20}}, commits{{0, 7, 135}, {0, 5, 95}}, nil, "0:2"},
+		"in another partition":   {commits{{1, 9, 150}, {0, 9, 150}, {1, 2, 20}, {0, 2, 20}}, commits{{1, 9, 140}, {0, 5, 95}}, nil, "0:2 1:2"},
+		"a rewind still wins":    {thinned, commits{{0, 9, 140}, {0, 1, 95}}, nil, "0:1"},
+		"read again later":       {append(commits{{0, 9, 190}, {0, 3, 160}}, thinned...), commits{{0, 9, 152}, {0, 5, 95}}, nil, "0:5"},
+		"imported later":         {append(commits{{0, 12, 190, imported}}, thinned...), commits{{0, 12, 170}, {0, 5, 95}}, nil, "0:5"},
 	}.check(t)
 }
 

@@ -40,9 +40,11 @@ type Snapshot struct {
 }
 
 // AsOf returns the group's offsets at a time, in the selected partitions. current are those that have an offset now. It
-// reads from that time to the end, which reveals the deleted ones, and then backward until none is missing.
+// reads from that time to the end, which reveals the deleted ones, and then backward until none is missing. It calls
+// visit with each commit that it reads.
 func (l *Log) AsOf(
 	ctx context.Context, then time.Time, current []group.Partition, selected func(group.Partition) bool,
+	visit func(group.Commit),
 ) (*Snapshot, error) {
 	s := &Snapshot{Missing: map[group.Partition]time.Time{}, Deleted: map[string]bool{}, Compacted: l.start > 0}
 	s.IsRedpanda = l.isRedpanda
@@ -59,6 +61,7 @@ func (l *Log) AsOf(
 		from = max(l.start, min(from, to)-step)
 		found := map[group.Partition]group.Commit{}
 		present, err := l.scan(ctx, from, to, nil, func(c group.Commit) {
+			visit(c)
 			switch p := c.TopicPartition(); {
 			case !selected(p):
 			case !c.At.After(then):

@@ -65,7 +65,7 @@ func TestAsOfFindsEachPartitionsLastCommit(t *testing.T) {
 			commit("g", "rewound", 20, 40), commit("g", "deleted-later", -2, 40), commit("g", "new", 5, 40),
 		})...)
 	must(0, cluster.MoveTopicPartition(group.OffsetsTopic, l.Partition, 1-cluster.LeaderFor(group.OffsetsTopic, l.Partition)))
-	s := must(l.AsOf(t.Context(), time.Unix(30, 0), []group.Partition{{Topic: "idle"}}, all))
+	s := must(l.AsOf(t.Context(), time.Unix(30, 0), []group.Partition{{Topic: "idle"}}, all, func(group.Commit) {}))
 	want := map[string]int64{"idle": 1, "deleted-later": 2, "rewound": 3, "deleted": -1}
 	for p, c := range s.Commits {
 		if c.Offset != want[p.Topic] {
@@ -82,7 +82,7 @@ func TestAsOfStartsNearTheTime(t *testing.T) {
 	l, _ := openLog(t, append(repeated(3*minStep, "g", 10), commit("g", "busy", 0, 30))...)
 	read := 0
 	l.Progress = func(done, _ int) { read = done }
-	s := must(l.AsOf(t.Context(), time.Unix(20, 0), nil, all))
+	s := must(l.AsOf(t.Context(), time.Unix(20, 0), nil, all, func(group.Commit) {}))
 	if s.Commits[group.Partition{Topic: "busy"}].Offset != 3*minStep-1 || read == 0 || read > 2*minStep {
 		t.Errorf("got %+v after reading %d records", s, read)
 	}
@@ -105,7 +105,7 @@ func TestSearchReachesPastTheCommitsOfOtherGroups(t *testing.T) {
 	if p := must(l.Between(t.Context(), time.Unix(30, 0), time.Time{}, all)); p.Earlier[partition].Offset != 41 {
 		t.Errorf("the offset before the deletion is missing in %+v", p)
 	}
-	if s := must(l.AsOf(t.Context(), time.Unix(50, 0), nil, all)); s.Commits[partition].At.Unix() != 30 {
+	if s := must(l.AsOf(t.Context(), time.Unix(50, 0), nil, all, func(group.Commit) {})); s.Commits[partition].At.Unix() != 30 {
 		t.Errorf("the deletion is missing in %+v", s)
 	}
 }
@@ -119,7 +119,7 @@ func TestDeniedFetchIsReported(t *testing.T) {
 		}
 		return resp, nil, true
 	})
-	if _, err := l.AsOf(t.Context(), time.Now(), nil, all); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	if _, err := l.AsOf(t.Context(), time.Now(), nil, all, func(group.Commit) {}); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Error(err)
 	}
 }

@@ -46,7 +46,7 @@ func TestCompactedLogIsReadInOnePass(t *testing.T) {
 
 	for name, offsets := range map[string][]int64{"one hole": {5, 2e9, 2e9 + 1}, "scattered": scattered} {
 		l, size := openCompacted(t, offsets...)
-		s := must(l.AsOf(t.Context(), time.Unix(20, 0), partitions, all))
+		s := must(l.AsOf(t.Context(), time.Unix(20, 0), partitions, all, func(group.Commit) {}))
 		if len(s.Commits) != 1 || !s.Compacted || l.fetchedBytes > 2*size {
 			t.Errorf("%s: AsOf fetched %d bytes of a log of %d, for %+v", name, l.fetchedBytes, size, s)
 		}
