@@ -63,6 +63,20 @@
 // stall is over 10 s longer than on Kafka, or if two pods both read five more consecutive records than they do there.
 //
 // docs/performance.md#where-stalls-are-longer lists the longer stalls that are known. Only its first eleven rows are
-// accepted differences, so a story that meets one of the others fails. So does TestGracefulStopsOnBusyNode with
-// -app-cpu 0.
+// accepted differences, so a story that meets one of the others fails.
+//
+// # A busy node
+//
+//	E2E_LONG=1 go test -tags e2e ./e2e/twin -timeout 1h -run StopsOnBusyNode/half -count 5
+//
+// This keeps every core busy, and replaces ten pods with maxUnavailable 50% and maxSurge 100%. Each pod is a control
+// group with the weight of its CPU requests, so one with a sidecar has the share of 150 millicores, and one without has
+// 100. With -app-cpu 0, only the sidecars are limited, and the test fails. docs/sizing.md#on-a-busy-node has the results.
+//
+// # Short sessions
+//
+//	E2E_LONG=1 go test -tags e2e ./e2e/twin -timeout 1h -run ShortSession -sessions 10s,15s,25s,30s
+//
+// This restarts a sidecar and loses the quorum under each session timeout. The limits in
+// docs/performance.md#short-sessions are librdkafka's. Java and franz-go also stay in their group at 30 s.
 package twin

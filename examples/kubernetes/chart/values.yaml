@@ -62,7 +62,7 @@ extraEnv: [] # [{name: PASSWORD, valueFrom: {secretKeyRef: {name: kafka, key: pa
 extraVolumes: [] # [{name: token, projected: {sources: [{serviceAccountToken: {audience: kafka, path: token}}]}}]
 extraVolumeMounts: [] # [{name: token, mountPath: /var/run/secrets/kafka, readOnly: true}]
 
-# See docs/performance.md#sizing. Set limits.cpu if a ResourceQuota requires it.
+# See docs/sizing.md. Set limits.cpu if a ResourceQuota requires it.
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 256Mi}

@@ -69,7 +69,7 @@ spec:
               exec: {command: [/offset-sidecar, handover]}
           resources:
             requests: {cpu: 50m, memory: 64Mi}
-            limits: {memory: 256Mi} # enough for 100 groups of 1,000 partitions; see docs/performance.md
+            limits: {memory: 256Mi} # enough for 100 groups of 1,000 partitions; see docs/sizing.md
           securityContext:
             runAsNonRoot: true
             readOnlyRootFilesystem: true
