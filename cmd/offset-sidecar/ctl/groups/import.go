@@ -80,6 +80,8 @@ func importCluster(c *subcommand.Invocation, result *resetResult) error {
 	}
 	defer done()
 
+	topics := topicsOf(wanted)
+
 	// The comparison comes first, because a copy with fewer partitions has the records of the others too.
 	if !c.Bool("trust-offsets") {
 		wanted, err = dropOtherLogs(ctx, c, client.Kafka, source, wanted, skips)
@@ -93,6 +95,10 @@ func importCluster(c *subcommand.Invocation, result *resetResult) error {
 	if err != nil {
 		return err
 	}
+
+	kept := topicsOf(wanted)
+	refused := slices.DeleteFunc(topics, func(topic string) bool { return slices.Contains(kept, topic) })
+	explainRenamedTopics(ctx, client.Kafka, source, refused, skips)
 	return importPositions(ctx, c, client, wanted, result)
 }
 

@@ -65,14 +65,14 @@ func notFoundError(ctx context.Context, k *remote.Kafka, topic string, partition
 		hint = "; " + hint
 	}
 	return fmt.Errorf("topic %s does not exist at %s%s",
-		phrase.Escape(topic), k.Label, cmp.Or(hint, suggestTopic(ctx, k, topic)))
+		phrase.Escape(topic), k.Label, cmp.Or(hint, phrase.DidYouMean(topic, userTopics(ctx, k).Names())))
 }
 
-// suggestTopic returns a "did you mean" hint for a mistyped topic, or "" if no name is similar.
-func suggestTopic(ctx context.Context, k *remote.Kafka, typed string) string {
+// userTopics returns the topics that a hint may suggest. It returns none if they cannot be listed.
+func userTopics(ctx context.Context, k *remote.Kafka) kadm.TopicDetails {
 	topics, _ := k.AllTopics(ctx)
 	topics.FilterInternal()
-	return phrase.DidYouMean(typed, topics.Names())
+	return topics
 }
 
 // deletedTopics returns the topics that are known to be missing, or to have another id than the given one unless that

@@ -66,15 +66,21 @@ func dropInvalid(
 	return valid, nil
 }
 
-// suggestTopicsForFile returns a "did you mean" hint for each missing topic that a file names.
+// suggestTopicsForFile returns a hint for each missing topic that a file names: its renamed copy, or a similar name.
 func suggestTopicsForFile(
 	ctx context.Context, k *remote.Kafka, all []position, topics kadm.TopicDetails,
 ) map[string]string {
 	suggestions := map[string]string{}
 	for _, p := range all {
 		_, isDone := suggestions[p.Topic]
-		if !isDone && p.fileLine != "" && isMissingTopic(topics[p.Topic]) {
-			suggestions[p.Topic] = suggestTopic(ctx, k, p.Topic)
+		if isDone || p.fileLine == "" || !isMissingTopic(topics[p.Topic]) {
+			continue
+		}
+
+		existing := userTopics(ctx, k)
+		suggestions[p.Topic] = phrase.DidYouMean(p.Topic, existing.Names())
+		if hint := renamedCopyHint(p.Topic, existing); hint != "" {
+			suggestions[p.Topic] = "; " + hint
 		}
 	}
 	return suggestions
