@@ -194,7 +194,7 @@ func (c *conn) execute(q *wholeRequest, s *slot, check *acl.Check, plan acl.Plan
 // executeAllowed has the sidecars execute the allowed part of q, and returns their response without its size prefix.
 func (c *conn) executeAllowed(q *wholeRequest, s *slot, allowed kmsg.Request) ([]byte, error) {
 	if q.route.action == local {
-		found := findGroupCoordinator(allowed.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
+		found := findGroupCoordinator(allowed.(*kmsg.FindCoordinatorRequest), c.coordinatorOf)
 		return wire.AppendResponse(nil, 0, found)[4:], nil
 	}
 

@@ -143,7 +143,7 @@ func (c *conn) relayCopy(s *slot, sent sentCopy) (isSettled bool, err error) {
 		return false, &sentError{errCorrelation}
 	}
 
-	response, err := c.proxy.rewrite(s, frame)
+	response, err := c.rewrite(s, frame)
 	if err != nil {
 		return false, &sentError{err}
 	}

@@ -128,7 +128,7 @@ func (c *conn) followRoute(q *wholeRequest, s slot) error {
 		s.call = c.submit(q, s.span)
 	default:
 		// ApiVersions and views have been served, so no other local request is left.
-		s.response = findGroupCoordinator(q.body.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
+		s.response = findGroupCoordinator(q.body.(*kmsg.FindCoordinatorRequest), c.coordinatorOf)
 	}
 	c.push(s)
 

@@ -19,6 +19,7 @@ type listener struct {
 	node         int32
 	sockets      []net.Listener
 	dialFailures atomic.Int32 // consecutive failed dials
+	mapped       *mappedPort  // nil unless this is a mapped port
 
 	upstream atomic.Pointer[string] // the broker's address, readable without a lock; nil for the bootstrap listener
 }

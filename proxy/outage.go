@@ -22,7 +22,7 @@ func (c *conn) respondInOutage(s *slot, cause error) error {
 		return c.failAfterDelay(cause)
 	}
 
-	cached, state := c.proxy.table.cachedResponse(req)
+	cached, state := c.proxy.table.cachedResponse(req, c.listener)
 	switch state {
 	case cacheHit:
 		return c.awaitSlowUpstream(s, cached)

@@ -55,6 +55,9 @@ func (c *conn) readUntilError() (err error) {
 		defer filter.Disconnected()
 	}
 
+	if c.listener.mapped != nil {
+		err = c.admitMapped()
+	}
 	for err == nil {
 		err = c.readRequest()
 	}

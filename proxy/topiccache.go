@@ -274,7 +274,7 @@ const (
 // cachedResponse builds a Metadata or DescribeCluster response for use while no broker is reachable. Topics have their
 // last known partition count but no leaders, so clients retry. On a miss, unknown topics carry REQUEST_TIMED_OUT, and
 // the response is nil if the request was for all topics.
-func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheState) {
+func (t *brokerTable) cachedResponse(req kmsg.Request, via *listener) (kmsg.Response, cacheState) {
 	for _, id := range t.nodes() {
 		if _, _, ok := t.advertise(id); !ok {
 			t.ensureListener(id)
@@ -285,9 +285,8 @@ func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheStat
 	var brokers []kmsg.MetadataResponseBroker
 	for _, id := range t.currentIDs {
 		if b := t.brokers[id]; b != nil && b.listener != nil {
-			brokers = append(brokers, kmsg.MetadataResponseBroker{
-				NodeID: id, Host: t.proxy.advertiseHost, Port: int32(b.port), Rack: b.rack,
-			})
+			host, port := via.addressFor(t.proxy.advertiseHost, int32(b.port))
+			brokers = append(brokers, kmsg.MetadataResponseBroker{NodeID: id, Host: host, Port: port, Rack: b.rack})
 		}
 	}
 

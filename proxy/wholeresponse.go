@@ -142,7 +142,7 @@ func (c *conn) relayFrame(s *slot, frame []byte) error {
 		c.observeAddOffsets(s, frame)
 	}
 
-	response, err := c.proxy.rewrite(s, frame)
+	response, err := c.rewrite(s, frame)
 	switch {
 	case errors.Is(err, errNoBrokers):
 		return err
@@ -180,29 +180,29 @@ type rewrittenFrame struct {
 }
 
 // rewrite replaces the broker addresses in a response with listener addresses, opening listeners for new brokers first.
-func (p *Proxy) rewrite(s *slot, frame []byte) (rewrittenFrame, error) {
+func (c *conn) rewrite(s *slot, frame []byte) (rewrittenFrame, error) {
 	switch {
 	case !s.rewrite:
 		return rewrittenFrame{head: frame}, nil
 	case s.apiKey == keyMetadata:
-		return p.rewriteMetadata(s, frame)
+		return c.rewriteMetadata(s, frame)
 	}
 
 	// Other responses rarely name a new broker, so they are searched for one only if the rewrite fails.
-	head, err := wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
+	head, err := wire.RewriteResponse(s.apiKey, s.version, frame, c.advertise)
 	if errors.Is(err, wire.ErrUnknownNode) {
 		endpoints, endpointsErr := wire.Endpoints(s.apiKey, s.version, frame)
 		if endpointsErr != nil {
 			return rewrittenFrame{}, err
 		}
 
-		p.table.learnBrokers(endpoints, someBrokers)
-		head, err = wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
+		c.proxy.table.learnBrokers(endpoints, someBrokers)
+		head, err = wire.RewriteResponse(s.apiKey, s.version, frame, c.advertise)
 	}
 	return rewrittenFrame{head: head}, err
 }
 
-func (p *Proxy) rewriteMetadata(s *slot, frame []byte) (rewrittenFrame, error) {
+func (c *conn) rewriteMetadata(s *slot, frame []byte) (rewrittenFrame, error) {
 	head, rest, err := wire.CutMetadata(frame, s.version)
 	if err != nil {
 		return rewrittenFrame{}, err
@@ -216,8 +216,8 @@ func (p *Proxy) rewriteMetadata(s *slot, frame []byte) (rewrittenFrame, error) {
 		return rewrittenFrame{}, errNoBrokers
 	}
 
-	p.table.learnBrokers(endpoints, allBrokers)
-	head, err = wire.RewriteResponse(s.apiKey, s.version, head, p.table.advertise)
+	c.proxy.table.learnBrokers(endpoints, allBrokers)
+	head, err = wire.RewriteResponse(s.apiKey, s.version, head, c.advertise)
 	return rewrittenFrame{head, rest}, err
 }
 

@@ -10,8 +10,23 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/urfave/cli/v2"
 )
+
+var mappedFlags = []cli.Flag{
+	&cli.StringFlag{
+		Name: "listen-mapped",
+		Usage: "also serve clients on one port, `ADDR:PORT`, that they reach at another address, as with 'docker run -p'; " +
+			"an empty ADDR means all addresses",
+	},
+	&cli.StringFlag{
+		Name:        "advertise-mapped",
+		Usage:       "the `HOST:PORT` at which clients reach --listen-mapped",
+		DefaultText: "that of the first request for http://HOST:PORT/advertise",
+	},
+}
 
 // dev implements 'dev': a sidecar in front of an embedded broker.
 func (l *launcher) dev(c *subcommand.Invocation) error {
@@ -24,6 +39,10 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
+	config.Proxy.Mapped, err = settings.ParseMappedPort(c.String("listen-mapped"), c.String("advertise-mapped"))
+	if err != nil {
+		return exit.UsageError(err)
+	}
 	if err := config.Validate(false); err != nil {
 		return exit.UsageError(err)
 	}
@@ -32,6 +51,9 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 	}
 	if c.Bool("demo") && config.Log.Format == "auto" { // a person reads it, even without a terminal
 		config.Log.Format = "text"
+	}
+	if child != nil && !config.IsSet("log-level") { // the log shares the child's stderr
+		config.Log.Level = "warn"
 	}
 	logger, kafkaDir := newLogger(c.Stderr, config), ""
 	if config.DataDir != "" { // the broker and the sidecar each get a subdirectory
@@ -57,7 +79,8 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 	}
 	return l.serve(c, child, config, logger, func(s *daemon.Sidecar) error {
 		if child == nil { // do not mix the banner into the child's output
-			fmt.Fprintf(c.Stdout, devBanner, s.Addr(), storageNote(kafkaDir), dashboardNote(s.Status().Admin))
+			fmt.Fprintf(c.Stdout, devBanner, s.Addr(), storageNote(kafkaDir), dashboardNote(s.Status().Admin),
+				mappedNote(config.Proxy.Mapped))
 		}
 		return nil
 	})
@@ -77,13 +100,23 @@ func dashboardNote(admin string) string {
 	return "Dashboard: http://" + admin + "\n"
 }
 
+func mappedNote(mapped settings.MappedPort) string {
+	switch {
+	case mapped.Listen == "":
+		return ""
+	case mapped.Address != nil:
+		return fmt.Sprintf("Clients of the mapped port use %s instead.\n\n", mapped.Address)
+	}
+	return "Clients of the mapped port use its HOST:PORT instead, after 'curl http://HOST:PORT/advertise'.\n\n"
+}
+
 // devBanner is what dev prints at startup: its address and examples for common clients.
 const devBanner = `
 Development broker and sidecar are ready:
 
     bootstrap.servers = %[1]s
 
-Topics are created on first use. Produce a few records and consume them in a group.
+%[4]sTopics are created on first use. Produce a few records and consume them in a group.
 A restarted consumer resumes where it stopped.
 
   kcat

@@ -22,7 +22,9 @@ var examples = map[string]string{
 # Run a small shop, and print commands to try on it
 offset-sidecar dev --demo
 # Run tests that find the broker in KAFKA_BOOTSTRAP_SERVERS
-offset-sidecar dev -- npm test`,
+offset-sidecar dev -- npm test
+# In a container that was started with -p 29092:9092
+offset-sidecar dev --listen-mapped :9092 --advertise-mapped localhost:29092`,
 
 	"groups": `
 # Find the groups in trouble, and ask about one
@@ -153,7 +155,9 @@ sidecars' --cluster, by default the workload's name.`,
 Offsets are valid in only one Kafka cluster. A copy of a topic, such as MirrorMaker's, usually has the same
 records at other offsets. --from compares the records, and prints the commands to run if they differ. If you only
 have a file from another cluster, do not import it. Use 'groups seek --to TIME' instead, with a time before the
-oldest record that the group has not read.`,
+oldest record that the group has not read.
+
+The copy must have the topic's name. By default, MirrorMaker 2 and MSK Replicator rename it to ALIAS.TOPIC.`,
 }
 
 // addHelp adds the examples and the advice to commands and their subcommands. prefix is the path that leads to them.

@@ -71,7 +71,7 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 		subcommand.Section("Try it",
 			p.NewCommand("dev [-- COMMAND…]",
 				"run a sidecar with an embedded Kafka broker; --demo adds a small shop to try the commands on",
-				l.dev, demoFlag, subcommand.Flags("dev"))),
+				l.dev, demoFlag, mappedFlags, subcommand.Flags("dev"))),
 
 		subcommand.Section("Diagnose and control consumer groups",
 			groups.Command(p),

@@ -152,7 +152,7 @@ func (k *Kafka) trim(ctx context.Context) error {
 		*p = usageOf(p.topic, info)
 		deleted += before - p.bytes
 	}
-	k.logger.Info("embedded Kafka: size limit reached, oldest records deleted",
+	k.logger.Warn("embedded Kafka: size limit reached, oldest records deleted",
 		"limit_bytes", k.dataLimit, "deleted_bytes", deleted)
 	return nil
 }

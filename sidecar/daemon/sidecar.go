@@ -97,7 +97,8 @@ func Open(config *settings.Config, logger *slog.Logger) (*Sidecar, error) {
 	}
 	for _, open := range []func() error{
 		s.openTelemetry, s.bindAdmin, s.bindContainerSocket, s.openUpstream, s.openUpstreamLoop, s.openTopic,
-		s.openFirstCore, s.openProxy, s.openJoined, s.openWatcher, s.openAdmin, s.serveContainerSocket,
+		s.openFirstCore, s.openProxy, s.openMappedPort, s.openJoined, s.openWatcher, s.openAdmin,
+		s.serveContainerSocket,
 	} {
 		if err := open(); err != nil {
 			return nil, errors.Join(err, s.closeAll())
@@ -256,6 +257,18 @@ func (s *Sidecar) openProxy() error {
 	close(s.serving)
 	s.attach(s.core())
 	s.start(func(ctx context.Context) { s.telemetry.Push(ctx, s.node().ID(), s.logger) })
+	return nil
+}
+
+// openMappedPort binds --listen-mapped, if it is set.
+func (s *Sidecar) openMappedPort() error {
+	mapped := s.config.Proxy.Mapped
+	if mapped.Listen == "" {
+		return nil
+	}
+	if err := s.proxy.ListenMapped(mapped.Listen, mapped.Address); err != nil {
+		return settings.BindError("--listen-mapped", mapped.Listen, err)
+	}
 	return nil
 }
 

@@ -59,6 +59,7 @@ type Config struct {
 		ConsumerProtocol bool // whether KIP-848 may be advertised
 
 		Filter proxy.Filter // set for a backfill worker; has no flag
+		Mapped MappedPort   // from the flags of dev
 	}
 	Coordinator    coordinator.Config
 	Mirror         mirror.Config
@@ -363,6 +364,7 @@ func (c *Config) validatePorts() error {
 	}
 	listeners := []struct{ flag, addr string }{
 		{"--listen", listen},
+		{"--listen-mapped", c.Proxy.Mapped.Listen},
 		{"--http", c.Admin.HTTP},
 		{"--admin", c.Admin.Admin},
 		{"--gossip", c.Peers.Gossip},

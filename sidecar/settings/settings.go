@@ -107,7 +107,7 @@ var All = []Setting{
 	{Name: "advertise-clients", Arg: "HOST", EmptyMeans: map[string]string{"dev": "127.0.0.1", "run": "127.0.0.1"},
 		Usage: "host name advertised to clients; required if --listen is not on loopback. " +
 			"On a host with only IPv6, the default is localhost",
-		set: func(c *Config, v string) error { return parseHost(&c.Proxy.AdvertiseHost, v) }},
+		set: parseAdvertiseClients},
 	{Name: "listen-cert", Arg: "FILE",
 		Usage: "TLS certificate for --listen and the broker ports (PEM); reloaded when the file changes",
 		set:   func(c *Config, v string) error { c.Proxy.CertFile = v; return nil }},
