@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -53,24 +52,13 @@ func runTroubledApp(t *testing.T, test func(*troubledApp), flags ...string) {
 		}
 		a.topicID = created.ID
 
-		defer inBackground(a.keepProducing)()
+		defer goUntilStopped(a.keepProducing)()
 		defer a.stopConsumers()
 		a.startConsumer()
 		a.awaitStatus("moving")
 		time.Sleep(20 * time.Second) // only a member that scans have seen to advance can stall
 		test(a)
 	})
-}
-
-// inBackground runs f until the returned function is called.
-func inBackground(f func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { f(ctx) })
-	return func() {
-		cancel()
-		running.Wait()
-	}
 }
 
 func (a *troubledApp) keepProducing(ctx context.Context) {
@@ -91,7 +79,7 @@ func (a *troubledApp) produceBad(value string) {
 func (a *troubledApp) startConsumer(options ...kgo.Opt) {
 	options = append(options, kgo.ConsumerGroup(troubledGroup), kgo.ConsumeTopics(troubledTopic),
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
-	a.stops = append(a.stops, inBackground(func(ctx context.Context) {
+	a.stops = append(a.stops, goUntilStopped(func(ctx context.Context) {
 		for ok := true; ok; ok = sleep.For(ctx, 5*time.Second) {
 			a.consume(ctx, a.pod.Client(options...))
 		}

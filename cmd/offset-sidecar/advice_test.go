@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
@@ -36,6 +37,8 @@ func (a *troubledApp) explain() (r report.Report) {
 
 func (a *troubledApp) listed() (g report.GroupSummary) {
 	a.Helper()
+	synctest.Wait() // a scan that is due at this instant must not change the status between two outputs
+
 	var all report.List
 	if a.decode(&all, "groups", "list", "-o", "json"); len(all.Groups) > 0 {
 		g = all.Groups[0]

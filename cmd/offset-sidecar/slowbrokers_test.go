@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -51,16 +52,11 @@ func TestSlowListOfTopicsIsRequestedOnce(t *testing.T) {
 		const clients = 24
 		kafka.DelayLists(slowResponse)
 		start := time.Now()
-		done := make(chan struct{})
+		var lists sync.WaitGroup
 		for range clients {
-			go func() {
-				listAllTopics(t, sidecar)
-				done <- struct{}{}
-			}()
+			lists.Go(func() { listAllTopics(t, sidecar) })
 		}
-		for range clients {
-			<-done
-		}
+		lists.Wait()
 
 		took, counts := time.Since(start), kafka.TakeCounts()
 		if took != slowResponse || counts.Lists != clients || counts.Connections > 2*clients+2 {

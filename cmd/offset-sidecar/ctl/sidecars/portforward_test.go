@@ -40,8 +40,8 @@ func TestRefusedBrokerPortNamesAllPortsToForward(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	k.AdminAddr = "127.0.0.1:19091" // before New, after which any dial may read it
 	defer New(k).Close()
-	k.AdminAddr = "127.0.0.1:19091"
 	_, _, err = k.Groups(t.Context(), nil)
 	want := fmt.Sprintf("'kubectl port-forward POD 19091 %s %d %d'", settings.PortOf(addr), closed, closed+1)
 	if !strings.Contains(fmt.Sprint(err), want) {
