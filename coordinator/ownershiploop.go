@@ -107,9 +107,6 @@ func (c *Coordinator) TransactionDenied(id string, by group.Client, transactiona
 	c.router.TransactionDenied(id, by, transactionalID, code)
 }
 
-// Refused records a request that the proxy has rejected. It is safe for concurrent use.
-func (c *Coordinator) Refused(r group.Rejection) { c.recordRejection(r) }
-
 // WriteDeadline confirms that this sidecar has not been replaced, as it may be during a pause, and returns until when
 // it may change offsets upstream. It is safe for concurrent use.
 func (c *Coordinator) WriteDeadline(ctx context.Context) (time.Time, error) {

@@ -93,8 +93,6 @@ type Coordinator interface {
 	AllowsTransactions(id string, by core.Client) bool
 	// TransactionDenied notifies the coordinator that the upstream rejected the client's AddOffsetsToTxn with code.
 	TransactionDenied(id string, by core.Client, transactionalID string, code int16)
-	// Refused records a request that the proxy has rejected, for the log and reports.
-	Refused(core.Rejection)
 }
 
 // Peers provides access to the other sidecars (replicate.Node).

@@ -64,8 +64,6 @@ func (e *echo) TransactionDenied(id string, by group.Client, transactionalID str
 	e.denied = append(e.denied, fmt.Sprint(id, " ", by.ID, " ", transactionalID, " ", code))
 }
 
-func (e *echo) Refused(group.Rejection) {}
-
 func newEcho(active bool) *echo {
 	changed := make(chan struct{})
 	return &echo{changed: changed, status: coordinator.Status{Active: active, Term: 1, Changed: changed}}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -43,11 +42,6 @@ type Member struct {
 	Instance           *string
 	Subscription       []byte // set only in a classic group, if Kafka shows it
 	HasPartitions      bool   // set only in a KIP-848 group
-}
-
-// HasConsumers reports whether the group has a member that is not a placeholder.
-func (g *Group) HasConsumers() bool {
-	return len(g.Others) > 0 || slices.ContainsFunc(g.Members, func(m Member) bool { return !IsPlaceholder(m.Instance) })
 }
 
 // Describe returns the type and members of a group of any type.
