@@ -62,11 +62,7 @@ func withOwnAddress(c *subcommand.Invocation, label string, resp remote.Response
 		return resp, err
 	}
 
-	address := []string{"--bootstrap", c.String("bootstrap")}
-	if c.IsSet("command-config") {
-		address = append(address, "--command-config", c.String("command-config"))
-	}
-	r.Readdress(address)
+	r.Readdress(remote.SetFlags(c, "bootstrap", "command-config"))
 	return remote.ResponseOf(label, &r)
 }
 

@@ -100,7 +100,7 @@ func (r *reset) applyStopped(ctx context.Context, wanted []position) (succeeded 
 	if err != nil {
 		return false, err
 	}
-	r.result.set(rowsOf(plan.changes, stateBefore(c)))
+	r.result.putRows(rowsOf(plan.changes, stateBefore(c)))
 	r.result.AlreadyCorrect = plan.alreadyCorrect
 	r.result.NewGroups = slices.Concat(plan.newGroups, plan.lookalikes)
 	printNewGroups(ctx, c, r.client.Kafka, plan.newGroups)
@@ -144,7 +144,7 @@ func (r *reset) executePlan(ctx context.Context, plan *changePlan, wanted []posi
 	done, err = commit(ctx, r.client.Kafka, changes, byGroup(wanted), r.skips, c.Progress("groups committed"))
 	r.record(ctx, done)
 
-	writeRows(c.Stdout, r.result.set(rowsOf(done, rowChanged)), "")
+	writeRows(c.Stdout, r.result.putRows(rowsOf(done, rowChanged)), "")
 	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
 		phrase.Quantity(len(done), "offset"), plan.alreadyCorrect)
 	printUndo(ctx, c, r.client, done, plan.newGroups, before)

@@ -126,7 +126,7 @@ func transferCommands(p *subcommand.Program) []*cli.Command {
 	}
 }
 
-// changeFlags returns the flags that every subcommand has that changes a group.
+// changeFlags returns the flags of every subcommand that changes a group.
 func changeFlags() []cli.Flag {
 	return slices.Concat(addressFlags(), audit.Flags(), subcommand.OutputFlag)
 }

@@ -33,7 +33,7 @@ func groupsDelete(c *subcommand.Invocation, result *resetResult) error {
 		return err
 	}
 
-	writeRows(c.Stdout, result.set(rowsOf(changes, stateBefore(c))), "")
+	writeRows(c.Stdout, result.putRows(rowsOf(changes, stateBefore(c))), "")
 	if !c.Bool("execute") {
 		phrase.Fprintf(c.Stdout, "Group %s and its %s would be deleted. %s\n",
 			phrase.Group(name), phrase.Quantity(len(changes), "offset"), subcommand.DryRunNotice(true))
@@ -44,7 +44,7 @@ func groupsDelete(c *subcommand.Invocation, result *resetResult) error {
 	if err := deleteAndVerify(ctx, client.Kafka, name); err != nil {
 		return err
 	}
-	result.set(rowsOf(changes, rowChanged))
+	result.putRows(rowsOf(changes, rowChanged))
 	audit.Record(ctx, c, client, group.DeleteAction, audit.Change{Group: name})
 	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
 

@@ -3,9 +3,10 @@
 // Each needs only one of --admin and --bootstrap (connect.go), and --bootstrap may be a broker. A function takes a
 // [remote.Kafka] if ordinary Kafka requests are enough for it, and otherwise a [sidecars.Client].
 //
-// The subcommands share how they find groups (find.go, patterns.go) and topics (selection.go, topics.go), and how they
-// write files (outputfile.go) and suggest commands (suggest.go). If one group or partition fails, it is reported and the
-// others are still processed (skipped.go). Those that change something collect their JSON output in result.go.
+// The subcommands share how they find groups (find.go, patterns.go) and partitions (selection.go, coverage.go,
+// topics.go), and how they write files (outputfile.go) and suggest commands (suggest.go). If one group or partition
+// fails, it is reported and the others are still processed (skipped.go). Those that change something collect their JSON
+// output in result.go.
 //
 // # Inspecting groups
 //

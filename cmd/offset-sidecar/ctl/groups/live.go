@@ -120,7 +120,7 @@ func (r *reset) planLiveSeeks(
 			return err
 		}
 
-		writeRows(c.Stdout, r.result.set(seek.plannedRows()), "RECORDS")
+		writeRows(c.Stdout, r.result.putRows(seek.plannedRows()), "RECORDS")
 		seek.printPlan(ctx, r.client.Kafka, r.from)
 		seeks = append(seeks, seek)
 		return nil
@@ -216,7 +216,7 @@ func (r *reset) runLiveSeeks(ctx context.Context, seeks []*liveSeek, succeeded b
 	var changed []position
 	for _, s := range started {
 		s.stopWaiting(ctx)
-		s.printResult(r.result.set(s.finalRows()))
+		s.printResult(r.result.putRows(s.finalRows()))
 		anySucceeded := s.collectOutcomes(r.skips)
 		succeeded = succeeded || anySucceeded
 		changed = append(changed, newPositions(s.changes())...)
@@ -264,7 +264,7 @@ func followLiveSeeks(ctx context.Context, client *sidecars.Client, seeks []*live
 	}
 
 	for slices.ContainsFunc(seeks, (*liveSeek).isOpen) && time.Now().Before(deadline) {
-		if !nextPollOf(ctx, states...) {
+		if !nextPoll(ctx, states...) {
 			return
 		}
 		for _, s := range seeks {

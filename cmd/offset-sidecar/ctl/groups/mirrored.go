@@ -46,7 +46,7 @@ func awaitMirrored(
 }
 
 // awaitGroupMirrored is awaitMirrored for the positions of one group. It returns sidecars.ErrNotServed at a broker,
-// , and otherwise why they are not confirmed.
+// and otherwise why they are not confirmed.
 func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline time.Time, changed []position) error {
 	// Even after the deadline, every group is asked once.
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), time.Second))
@@ -66,21 +66,16 @@ func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline t
 // checkMirrored is one poll of awaitGroupMirrored. It returns errUnconfirmed if another one may succeed.
 func checkMirrored(ctx context.Context, client *sidecars.Client, changed []position) error {
 	state, err := client.State(ctx, changed[0].Group)
-	if errors.Is(err, sidecars.ErrOutdated) {
+	switch {
+	case errors.Is(err, sidecars.ErrOutdated):
 		return err
-	}
-	if sidecars.IsRefusal(err) {
+	case sidecars.IsRefusal(err):
 		// Either Kafka has served the commit, or the sidecars have just lost the group. The offsets show which.
 		return checkStillCommitted(ctx, client.Kafka, changed)
-	}
-	if err != nil {
-		if errors.Is(err, sidecars.ErrNotServed) {
-			return sidecars.ErrNotServed
-		}
+	case errors.Is(err, sidecars.ErrNotServed):
+		return sidecars.ErrNotServed
+	case err != nil:
 		return errUnconfirmed
-	}
-
-	switch {
 	case areMirrored(changed, state.OffsetCopy.Pending):
 		return nil
 	case state.OffsetCopy.Problem != "":

@@ -84,7 +84,7 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 		p := &pauseChange{progress: newProgress(c, id), client: client, cmd: cmd, result: result}
 		p.impact = &result.memberImpact
 		hasEffect, err := p.plan(ctx)
-		result.setTargets(p.cmd.Targets)
+		result.addTargets(p.cmd.Targets)
 		if err != nil {
 			return err
 		}
@@ -305,7 +305,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 			p.announce("hint", p.removalHint(state))
 		}
 
-		if !nextPollOf(ctx, state) {
+		if !nextPoll(ctx, state) {
 			return fmt.Errorf("interrupted, which does not cancel the %s", action)
 		}
 		next, err := p.poll(ctx, p.client)
@@ -342,7 +342,7 @@ func (p *pauseChange) awaitMembers(
 		}
 		p.announceMissing(p.members)
 
-		if !nextPollOf(ctx, state) {
+		if !nextPoll(ctx, state) {
 			break
 		}
 		next, err := p.poll(ctx, p.client)

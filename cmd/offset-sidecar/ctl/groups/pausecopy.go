@@ -17,7 +17,7 @@ func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *
 	ctx, cancel := context.WithTimeout(ctx, copyWait)
 	defer cancel()
 
-	for p.isBeingCopied(state) && nextPollOf(ctx, state) {
+	for p.isBeingCopied(state) && nextPoll(ctx, state) {
 		// After a lasting error, the last state shows what is missing.
 		if next, _ := p.poll(ctx, p.client); next != nil {
 			state = next

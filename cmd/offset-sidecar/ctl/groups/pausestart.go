@@ -204,7 +204,7 @@ func (p *pauseChange) printPlannedStarts(d *group.Description) {
 		}
 	}
 
-	p.result.setStarts(stored)
+	p.result.addStarts(stored)
 	if len(stored) > 0 {
 		phrase.Fprintf(p.invocation.Stdout, "The group has no offset in %s. The pause stores the oldest one, "+
 			"so that no record is skipped.\n", listUncommitted(stored))
@@ -228,7 +228,7 @@ func (p *pauseChange) printStarts(d *group.Description) {
 		}
 	}
 
-	p.result.setStarts(stored)
+	p.result.addStarts(stored)
 	if len(stored) > 0 {
 		phrase.Fprintf(p.invocation.Stdout, "Stored the oldest offset in %s, where the group had none, "+
 			"so that no record is skipped.\n", listUncommitted(stored))

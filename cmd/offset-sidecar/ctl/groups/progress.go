@@ -27,8 +27,16 @@ func controlWait(c *subcommand.Invocation) time.Duration {
 	return defaultControlWait
 }
 
-// nextPoll sleeps until the next poll is due. It reports false if the command was interrupted.
-func nextPoll(ctx context.Context) bool { return sleep.For(ctx, memberPollInterval) }
+// nextPoll sleeps until the next poll is due. It reports false if the command was interrupted. states are the last
+// results of the poll, if it describes groups: those of large groups have megabytes, and are polled less often.
+func nextPoll(ctx context.Context, states ...*group.Description) bool {
+	const offsetsPerInterval = 2000
+	offsets := 0
+	for _, state := range states {
+		offsets += len(state.Offsets)
+	}
+	return sleep.For(ctx, memberPollInterval*time.Duration(1+offsets/offsetsPerInterval))
+}
 
 // progress prints the state of a command as it changes.
 type progress struct {
@@ -78,14 +86,4 @@ func (p *progress) poll(ctx context.Context, client *sidecars.Client) (*group.De
 		p.announce("error", err.Error()+"; retrying")
 	}
 	return d, nil
-}
-
-// nextPollOf is nextPoll for the states of groups. Those of large groups have megabytes, and are polled less often.
-func nextPollOf(ctx context.Context, states ...*group.Description) bool {
-	const offsetsPerInterval = 2000
-	offsets := 0
-	for _, state := range states {
-		offsets += len(state.Offsets)
-	}
-	return sleep.For(ctx, memberPollInterval*time.Duration(1+offsets/offsetsPerInterval))
 }

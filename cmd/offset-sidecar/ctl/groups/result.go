@@ -86,8 +86,8 @@ func rowsOf(changes []change, state rowState) []offsetRow {
 	return rows
 }
 
-// set adds rows to the result, in place of any for the same partitions, and returns them.
-func (r *resetResult) set(rows []offsetRow) []offsetRow {
+// putRows adds rows to the result, in place of any for the same partitions, and returns them.
+func (r *resetResult) putRows(rows []offsetRow) []offsetRow {
 	keyOf := func(row offsetRow) offsetRow {
 		return offsetRow{Group: row.Group, Topic: row.Topic, Partition: row.Partition}
 	}
@@ -167,13 +167,13 @@ type namedPartition struct {
 	Partition int32  `json:"partition"` // The partition's number, or -1 for all.
 }
 
-func (r *pauseResult) setTargets(targets []group.Target) {
+func (r *pauseResult) addTargets(targets []group.Target) {
 	for _, t := range targets {
 		r.Targets = append(r.Targets, namedPartition{t.Topic, t.Partition})
 	}
 }
 
-func (r *pauseResult) setStarts(stored []uncommitted) {
+func (r *pauseResult) addStarts(stored []uncommitted) {
 	state := rowPlanned
 	if r.Accepted {
 		state = rowChanged

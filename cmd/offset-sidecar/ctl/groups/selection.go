@@ -43,7 +43,7 @@ func (s selection) covers(topic string, partition int32) bool {
 	return len(s) == 0 || anyCovers(s, topic, partition)
 }
 
-// matcher returns covers for many calls on a selection that may name every partition.
+// matcher returns a function like covers that does not search the selection, which may name every partition.
 func (s selection) matcher() func(group.Partition) bool {
 	covered := coverageOf(s)
 	return func(p group.Partition) bool { return len(s) == 0 || covered.has(p.Topic, p.Index) }
@@ -89,7 +89,7 @@ func topicArgs(targets ...group.Target) (args []string) {
 	return args
 }
 
-// topicText returns topicArgs for a message.
+// topicText returns the --topic flags for targets as the user would type them.
 func topicText(targets ...group.Target) string {
 	return phrase.Command{Args: topicArgs(targets...)}.String()
 }
@@ -104,50 +104,4 @@ func partitionHint(topic string) string {
 		return ""
 	}
 	return fmt.Sprintf("for partition %s of topic %s, use --topic %s:%s", parts[2], parts[1], parts[1], parts[2])
-}
-
-// covers reports whether a target includes a partition. A target without a topic includes all of them.
-func covers(t group.Target, topic string, partition int32) bool {
-	if t.Topic == "" {
-		return true
-	}
-	return t.Topic == topic && (t.Partition == group.AllPartitions || t.Partition == partition)
-}
-
-// anyCovers reports whether one of the targets includes a partition.
-func anyCovers(targets []group.Target, topic string, partition int32) bool {
-	return slices.ContainsFunc(targets, func(t group.Target) bool { return covers(t, topic, partition) })
-}
-
-// coverage is anyCovers for targets that may be as many as the partitions.
-type coverage map[group.Partition]bool
-
-func coverageOf(targets []group.Target) coverage {
-	c := coverage{}
-	for _, t := range targets {
-		c[coveredBy(t)] = true
-	}
-	return c
-}
-
-func (c coverage) has(topic string, partition int32) bool {
-	over := targetsOver(group.Partition{Topic: topic, Index: partition})
-	return c[over[0]] || c[over[1]] || c[over[2]]
-}
-
-// coveredBy returns the key of a target in a coverage.
-func coveredBy(t group.Target) group.Partition {
-	if t.Topic == "" {
-		return group.Partition{}
-	}
-	return partitionOf(t)
-}
-
-// targetsOver returns the keys of the targets that include a partition: itself, its topic and the whole group.
-func targetsOver(p group.Partition) [3]group.Partition {
-	return [3]group.Partition{p, {Topic: p.Topic, Index: group.AllPartitions}, {}}
-}
-
-func partitionOf(t group.Target) group.Partition {
-	return group.Partition{Topic: t.Topic, Index: t.Partition}
 }

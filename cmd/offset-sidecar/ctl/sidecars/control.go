@@ -124,8 +124,8 @@ func (c *Client) Send(ctx context.Context, id string, cmd *group.Command, mode M
 	return nil, fmt.Errorf("%w from %s: %s", ErrNotServed, label, phrase.Escape(cmp.Or(r.text, fmt.Sprint(r.code))))
 }
 
-// refuses reports whether a reply refuses cmd, rather than shows that it was not understood.
-func (r reply) refuses(cmd *group.Command) bool {
+// refuses reports whether r refuses cmd, rather than shows that it was not understood.
+func (r groupResponse) refuses(cmd *group.Command) bool {
 	switch r.code {
 	case kerr.GroupIDNotFound, kerr.GroupAuthorizationFailed, kerr.TopicAuthorizationFailed:
 		return true

@@ -60,7 +60,7 @@ func (c *Client) Migrate(ctx context.Context, to string, ids []string, mode Mode
 
 	owners = Owners{}
 	var refusals []error
-	for _, r := range repliesOf(response) {
+	for _, r := range groupResponsesOf(response) {
 		if r.isKafkaRejection() {
 			return nil, fmt.Errorf("%s is a Kafka broker, not a sidecar; set --bootstrap to a sidecar's --listen address",
 				c.Kafka.Label)
@@ -89,7 +89,7 @@ func (c *Client) MigrationWarnings(ctx context.Context, ids []string) map[string
 	}
 
 	warnings := map[string]string{}
-	for _, r := range repliesOf(response) {
+	for _, r := range groupResponsesOf(response) {
 		if r.code == nil && r.text != "" {
 			warnings[r.group] = r.text
 		}

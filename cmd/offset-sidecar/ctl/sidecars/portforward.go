@@ -51,7 +51,7 @@ func (c *Client) isSeedSidecar(ctx context.Context) bool {
 	}
 
 	response, err := seed.Request(ctx, api.ViewRequest(api.SidecarView, AnyGroup))
-	return err == nil && slices.ContainsFunc(repliesOf(response), func(r reply) bool {
+	return err == nil && slices.ContainsFunc(groupResponsesOf(response), func(r groupResponse) bool {
 		_, err := r.viewResult()
 		return err == nil
 	})

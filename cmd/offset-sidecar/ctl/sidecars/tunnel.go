@@ -58,28 +58,28 @@ func New(k *remote.Kafka) *Client {
 // Close closes the connection.
 func (c *Client) Close() { c.Kafka.Close() }
 
-// reply is the part of a response that concerns one group.
-type reply struct {
+// groupResponse is the part of a response that concerns one group.
+type groupResponse struct {
 	group string
 	// code is nil if the command has succeeded. text is then its result, and otherwise the reason.
 	code error
 	text string
 }
 
-func repliesOf(response kmsg.Response) (replies []reply) {
+func groupResponsesOf(response kmsg.Response) (responses []groupResponse) {
 	for _, r := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
-		one := reply{group: r.ResourceName, code: kerr.ErrorForCode(r.ErrorCode)}
+		one := groupResponse{group: r.ResourceName, code: kerr.ErrorForCode(r.ErrorCode)}
 		if r.ErrorMessage != nil {
 			one.text = *r.ErrorMessage
 		}
-		replies = append(replies, one)
+		responses = append(responses, one)
 	}
-	return replies
+	return responses
 }
 
 // isKafkaRejection reports whether a broker has rejected the command. Kafka 4 rejects the setting's name, and older
 // versions the resource type.
-func (r reply) isKafkaRejection() bool {
+func (r groupResponse) isKafkaRejection() bool {
 	if r.code == kerr.InvalidRequest {
 		return r.text == "" || strings.Contains(r.text, kafkaUnknownResourceType)
 	}
@@ -87,21 +87,21 @@ func (r reply) isKafkaRejection() bool {
 }
 
 // ask sends a command for one group, once. An error is ErrNotServed, or that of the connection.
-func (c *Client) ask(ctx context.Context, req *kmsg.IncrementalAlterConfigsRequest) (reply, error) {
+func (c *Client) ask(ctx context.Context, req *kmsg.IncrementalAlterConfigsRequest) (groupResponse, error) {
 	if !c.MayServeCommands(ctx) {
-		return reply{}, ErrNotServed
+		return groupResponse{}, ErrNotServed
 	}
 
 	// Any sidecar will do, and the callers retry sooner than the Kafka client would.
 	response, err := c.Kafka.Raw.AskSeed(ctx, req)
 	if err != nil {
-		return reply{}, err
+		return groupResponse{}, err
 	}
-	replies := repliesOf(response)
-	if len(replies) != 1 {
-		return reply{}, ErrNotServed
+	responses := groupResponsesOf(response)
+	if len(responses) != 1 {
+		return groupResponse{}, ErrNotServed
 	}
-	return replies[0], nil
+	return responses[0], nil
 }
 
 // retryUntil repeats a request through broken connections and failovers, until it has a response or the deadline has
@@ -167,8 +167,8 @@ func brokerProbe() *kmsg.IncrementalAlterConfigsRequest {
 }
 
 func isFromBroker(probed kmsg.Response) bool {
-	replies := repliesOf(probed)
-	return len(replies) > 0 && replies[0].code == kerr.InvalidRequest && replies[0].text == kafkaRepeatedResource
+	responses := groupResponsesOf(probed)
+	return len(responses) > 0 && responses[0].code == kerr.InvalidRequest && responses[0].text == kafkaRepeatedResource
 }
 
 // advertisedTunnel is probe for a server that has not responded to it.

@@ -91,7 +91,7 @@ func (c *Client) requestView(ctx context.Context, view api.View, id string) (*ap
 	return r.viewResult()
 }
 
-func (r reply) viewResult() (*api.ViewResult, error) {
+func (r groupResponse) viewResult() (*api.ViewResult, error) {
 	var result api.ViewResult
 	if r.code != nil || json.Unmarshal([]byte(r.text), &result) != nil {
 		return nil, ErrNotServed
