@@ -128,8 +128,10 @@ func (c *Coordinator) traceInSyncWait(e *entry, awaited replicate.Awaited) {
 		if awaited.Node != "" {
 			span.Set(tracing.AttrPeer.String(awaited.Node), tracing.AttrOutcome.String(awaited.Outcome))
 		}
-		if c.config.PodOf != nil && c.config.PodOf(awaited.Node) != "" {
-			span.Set(tracing.AttrPeerPod.String(c.config.PodOf(awaited.Node)))
+		if c.config.PodOf != nil {
+			if pod := c.config.PodOf(awaited.Node); pod != "" {
+				span.Set(tracing.AttrPeerPod.String(pod))
+			}
 		}
 		span.End()
 	}

@@ -93,7 +93,7 @@ func StatusOf(name string) Status {
 	return Status(max(0, slices.IndexFunc(Statuses[:], func(d Definition) bool { return d.Name == name })))
 }
 
-// IsTrouble reports whether somebody has to act. A pause is no trouble, because an operator has asked for it.
+// IsTrouble reports whether an operator has to act. A pause is no trouble, because one has asked for it.
 func (s Status) IsTrouble() bool { return s > StatusPaused }
 
 // IsProgress reports whether a partition can have the status.

@@ -109,8 +109,8 @@
 //	listening            proxy, listener, brokerports, clienttls
 //	a connection         conn, requests, responses, inflight, slot, sleeper
 //	routing              route, dispatch, versions, protocols, unsupported, translate, findcoordinator, placement
-//	the data path        relayrequest, relayresponse, wholeresponse, splice, buffers, socket_*, noacks, stray, suspend,
-//	                     throttle, filter
+//	the data path        relayrequest, relayresponse, wholeresponse, largeread, splice, buffers, socket_*, noacks,
+//	                     stray, suspend, throttle, filter
 //	brokers              brokertable, brokerstore, brokerversions, upstreams, upstreamconn, dial
 //	failing brokers      brokerwait, retry, copies, late, health, outage
 //	topics               topic, topiccache, topiclist, byname

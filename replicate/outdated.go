@@ -29,7 +29,7 @@ const (
 var ErrOutdatedCluster = errors.New("this version cannot join sidecars older than " + oldestPeerVersion)
 
 // isOutdated reports whether a member runs a version from before oldestPeerVersion. A build can be given any name, so
-// the name counts only where the level leaves a doubt.
+// the name counts only if the level is low enough to be outdated.
 func (m *membership) isOutdated(other gossip.Member) bool {
 	level, _ := strconv.Atoi(other.Tags[gossip.TagLevel]) // 0 without the tag
 	version := other.Tags[gossip.TagVersion]

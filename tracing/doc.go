@@ -5,8 +5,8 @@
 // through observable instruments (instruments.go). Histograms are the SDK's own. A nil *Metrics is valid and counts
 // nothing, so other packages and their tests need no nil checks.
 //
-// Consumer group metrics can be very numerous. They are read from one snapshot ([Metrics.ExportGroups]) and rendered by groups.go,
-// both under our own names and under the names that dashboards for other tools expect (groupnames.go).
+// Consumer group metrics can be very numerous. They are read from one snapshot ([Metrics.ExportGroups]) and rendered by
+// groups.go, both under our own names and under the names that dashboards for other tools expect (groupnames.go).
 //
 // Tracing is off unless the standard OTEL_ variables enable it (export.go). A nil *Tracer and a nil *Span are valid and
 // do nothing. The sidecar that a client is connected to makes the sampling decision. It passes the decision to other
@@ -16,5 +16,5 @@
 //
 // [Warnings] rate-limits warnings that could flood the log.
 //
-// This package imports no package of this module but health.
+// This package imports no package of this module but health and the small libraries in internal.
 package tracing

@@ -13,7 +13,8 @@ import (
 // maxDelayedAttempts is how often a batch is offered to a collector that asks for a delay. It may never take that one.
 const maxDelayedAttempts = 3
 
-// retryingExporter retries the exports that the collector asks to delay. It logs once when exports start to fail and once when they recover.
+// retryingExporter retries the exports that the collector asks to delay. It logs once when exports start to fail,
+// and once when they recover.
 type retryingExporter struct {
 	sdktrace.SpanExporter
 	queue       sdktrace.SpanProcessor // set by Tracer.Open

@@ -19,10 +19,10 @@
 // Our rules:
 //
 //	restarts and retries  restart, resume, silence, session, consumer_delivery
-//	seeks and pauses      control, control_{command,events,frameworks,members,record}
-//	                      pause, pause_{removal,rules}, seek, seek_{guard,progress,reads,revocation}
+//	seeks and pauses      control, control_{audit,command,encoding,events,frameworks,members,record}
+//	                      pause, pause_{hold,removal,rules}, seek, seek_{guard,progress,reads,revocation}
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
-//	ownership             edit, base, start, consumer_handover
+//	ownership             edit, base, start, consumer_handover, static_handover
 //	diagnostics           activity, cause, classic_cause, commithistory, departures, describe, jumps, overview,
 //	                      rejection, release, release_name, replacement
 //

@@ -10,7 +10,7 @@ const maxReleaseNameBytes = 120
 
 // clientIDPart matches the parts of a client id. Where several alternatives match, the first one wins.
 //
-// In doubt, a part counts as varying: that merges two releases, and the undo of both only replays more.
+// An ambiguous part counts as varying: that merges two releases, and the undo of both only replays more.
 var clientIDPart = regexp.MustCompile(strings.Join([]string{
 	// A UUID, and an IP address.
 	`[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`,

@@ -29,5 +29,5 @@
 //
 // A [CommitHistory] lists the commits that are still in the replicated log. [CommitHistory.Sample] turns it into a
 // [History], and [History.FindLag] asks the upstream cluster where each log ended at the sampled times. This needs no
-// scanner.
+// scanner. releases.go finds, for each release of the application, the time from which an undo replays its work.
 package lag

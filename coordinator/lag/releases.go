@@ -41,7 +41,7 @@ func (h *CommitHistory) AddReleases(releases []group.Release) {
 	}
 }
 
-// SuggestUndos gives each release the command that replays it. flags make that command reach the sidecars.
+// SuggestUndos adds to each release the command that replays it. flags make that command reach the sidecars.
 func (h *CommitHistory) SuggestUndos(flags []string) {
 	for i := range h.Releases {
 		if r := &h.Releases[i]; !r.UndoTo.IsZero() {

@@ -16,7 +16,7 @@ type Step struct {
 	Line    string          `json:"command_line,omitempty"` // that command, quoted for a shell
 }
 
-// with gives the step its command.
+// with sets the step's command.
 func (s *Step) with(command phrase.Command) {
 	s.Command = &command
 	s.Line = command.String()

@@ -23,7 +23,8 @@
 //
 // Advice is data (advice.go): each [Step] belongs to a problem, and has a text and at most one command, as arguments.
 // A problem's steps lead to recovery if they are followed in order. A command that skips or deletes has --execute only
-// if it also has a placeholder, so pasting it changes nothing.
+// if it also has a placeholder, so pasting it changes nothing. badrecord.go and hotpartition.go have the longer
+// sequences of steps.
 //
 // The summary consists of full sentences, which are joined and never cut apart. Notes, the status reason and advice
 // start in lower case and have no final period, because they are printed as list items.

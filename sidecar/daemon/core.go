@@ -84,10 +84,14 @@ func (s *Sidecar) openCore(cluster *replicate.ClusterConfig) (c *core, err error
 		return nil, errors.Join(s.wrapOpenError(err), c.node.Close())
 	}
 	config := s.config.Coordinator
-	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout/2, s.tracer
-	config.AllowsLargeSeeks, config.AddPods = s.allowsLargeSeeks, s.addPods
-	config.Memory, config.Group.Catalog = s.config.Memory, s.topicUpstream
-	config.Group.Revision, config.PodOf = s.revisionOf, c.node.PodOf
+	config.ElectionTimeout = s.config.Replicate.RaftTimeout / 2
+	config.Tracer = s.tracer
+	config.AllowsLargeSeeks = s.allowsLargeSeeks
+	config.AddPods = s.addPods
+	config.Memory = s.config.Memory
+	config.Group.Catalog = s.topicUpstream
+	config.Group.Revision = s.revisionOf
+	config.PodOf = c.node.PodOf
 	c.coordinator = coordinator.New(config, c.node, s.topicUpstream, s.logger, s.metrics)
 	c.coordinator.RelayTo(s.topicUpstream)
 	if s.config.Mirror.Modes.Any() || s.config.Mirror.EmbeddedBroker {

@@ -7,7 +7,8 @@
 // part that belongs to one cluster, behind the running proxy (core.go, recover.go).
 //
 // The package also adapts to the process's memory and open file limits (memory.go, filelimit_linux.go), and serves the
-// socket that the container image's health check uses (container.go).
+// socket that the container image's health check uses (container.go). [ShareMemory] keeps a command that runs in a
+// sidecar's container from using up its memory (commandmemory.go).
 //
 // It takes a finished configuration and does not parse the command line. It contains neither the embedded broker of
 // 'dev' nor the operator commands. ARCHITECTURE.md lists its goroutines.
