@@ -108,8 +108,24 @@ func TestLostBrokerDelaysLargeResponsesOnce(t *testing.T) {
 
 func TestBrokerLostDuringCopiesDelaysLargeResponsesOnce(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		connect := startWithMemoryForOneList(t, hangUpOnList, freezeInList(t), net.Conn.Write)
-		if took := listInOrder(t, connect(0), connect(0), connect(0), connect(0), connect(2)); took != 5*time.Second {
+		// Copies go to the brokers in a random order, so the one that gets the first is the one that is lost.
+		var lostNode atomic.Int32
+		freeze := freezeInList(t)
+		writesOf := func(node int32) writeFunc {
+			return func(conn net.Conn, response []byte) (int, error) {
+				if isList(response) {
+					lostNode.CompareAndSwap(0, node)
+				}
+				if lostNode.Load() == node {
+					return freeze(conn, response)
+				}
+				return conn.Write(response)
+			}
+		}
+
+		connect := startWithMemoryForOneList(t, hangUpOnList, writesOf(1), writesOf(2))
+		took := listInOrder(t, connect(0), connect(0), connect(0), connect(0), connect(1), connect(2))
+		if took != 5*time.Second {
 			t.Errorf("the lists took %v, want 5s", took)
 		}
 	})

@@ -127,7 +127,7 @@ func TestActionsOfTheLocalSidecarHaveJSON(t *testing.T) {
 		expectKey(t, pod.Command("trace", "g", "-o", "json"), exit.Failed, "outcome", "failed")
 		expectKey(t, pod.Command("handover", "-o", "json"), exit.OK, "outcome", "done")
 		expectKey(t, pod.Command("shutdown", "-o", "json"), exit.OK, "message", "stopped")
-		pod.Stop() // waits for the exit
+		pod.AwaitExit() // a signal would count as the second one
 		expectKey(t, start(t, nil, "recover", "--data-dir", t.TempDir(), "-o", "json"), exit.Failed, "outcome", "failed")
 	})
 }

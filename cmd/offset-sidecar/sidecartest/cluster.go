@@ -178,7 +178,14 @@ func (p *Pod) Start() {
 // Stop sends SIGTERM to the sidecar and waits for a clean exit.
 func (p *Pod) Stop() {
 	p.cluster.t.Helper()
-	p.process.Stop(p.cluster.t)
+	p.process.Terminate()
+	p.AwaitExit()
+}
+
+// AwaitExit waits for the clean exit of a sidecar that is shutting down.
+func (p *Pod) AwaitExit() {
+	p.cluster.t.Helper()
+	p.process.AwaitCleanExit(p.cluster.t)
 	p.Host.Down()
 	p.Sidecar = nil
 }
