@@ -5,6 +5,7 @@
 //
 //   - Clients change only bootstrap.servers. There is one bootstrap listener and one listener per upstream broker.
 //     Broker addresses are rewritten; node ids, the cluster id and everything else come from the upstream.
+//   - A mapped port, which only dev has, advertises its own outside address for the one broker (mapped.go).
 //   - Requests with an unknown API key, and their responses, are relayed unchanged.
 //   - Responses are written in request order, whatever their source. A group request goes to the coordinator as soon
 //     as it is read, even while an earlier request waits for the upstream.
@@ -106,7 +107,7 @@
 //
 // # Files
 //
-//	listening            proxy, listener, brokerports, clienttls
+//	listening            proxy, listener, brokerports, mapped, clienttls
 //	a connection         conn, requests, responses, inflight, slot, sleeper
 //	routing              route, dispatch, versions, protocols, unsupported, translate, findcoordinator, placement
 //	the data path        relayrequest, relayresponse, wholeresponse, largeread, splice, buffers, socket_*, noacks,
@@ -125,6 +126,7 @@
 // # Goroutines
 //
 //	per listening socket          acceptFrom
+//	per mapped port               one that closes it at Shutdown
 //	per client connection         readRequests, writeResponses
 //	per upstream connection       dial, until it is up
 //	per suspected broker          probe and followBrokers, until it responds
