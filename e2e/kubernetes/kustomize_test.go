@@ -196,7 +196,7 @@ patches:
       - {op: add, path: /spec/template/metadata/annotations, value: {owner: sales}}
 `,
 	})
-	r.writeComponent()
+	r.writeComponent("--assume-upstream") // the sidecar can follow only one container's definition of the variable
 	expect := func(want string) {
 		t.Helper()
 		if got := strings.Join(renderedContainers(t, r.build("prod"))[1:], "\n"); got != want {
