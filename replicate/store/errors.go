@@ -92,6 +92,10 @@ func isUnwritable(err error) bool {
 }
 
 func unwritableError(dir string, err error) error {
+	if isReadOnly(err) {
+		return fmt.Errorf("data directory %s cannot be written: %w; "+
+			"make it writable by mounting it read-write, or choose another data directory", dir, err)
+	}
 	return fmt.Errorf("data directory %s cannot be written by user %d: %w; "+
 		"make it and its files writable (chown -R %[2]d %[1]s), or choose another data directory", dir, os.Getuid(), err)
 }
