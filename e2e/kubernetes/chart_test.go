@@ -169,9 +169,10 @@ func TestChartNamesTheCauseOfBadInput(t *testing.T) {
 		"install --set joinTokenSecret=token":   "no Secret token with the key join-token",
 		"install --set upstreamSecret=login":    "no Secret login with the key client.",
 		"install --set podMonitor.enabled=true": "install the Prometheus Operator",
-		"template":                              "set networkPolicy.defaultDeny",
+		"template":                              "name it in joinTokenSecret",
+		"template --set joinTokenSecret=token":  "set networkPolicy.defaultDeny",
 		"template --kube-version 1.28.0":        "no native sidecar containers",
-		"template --kube-version 1.33.0 --api-versions apps/v1/Deployment --set networkPolicy.enabled=false": "does not serve MutatingAdmissionPolicy",
+		"template --kube-version 1.33.0 --api-versions apps/v1/Deployment --set networkPolicy.enabled=false,joinTokenSecret=token": "does not serve MutatingAdmissionPolicy",
 	} {
 		args := strings.Fields(flags)
 		_, err := a.try("", "helm", append([]string{args[0], "orders", examples + "/chart", "-n", a.namespace,
@@ -288,7 +289,7 @@ func TestChartRendersForOtherPlatforms(t *testing.T) {
 		{"--set livenessProbe.enabled=true", "/livez?consumers", true},
 	} {
 		out, err := exec.Command("helm", append([]string{"template", "orders", examples + "/chart",
-			"--set", "upstream=kafka:9092,image=i,anchors.enabled=true,networkPolicy.defaultDeny=ingress"},
+			"--set", "upstream=kafka:9092,image=i,anchors.enabled=true,networkPolicy.defaultDeny=ingress,joinTokenSecret=token"},
 			strings.Fields(c.flags)...)...).Output()
 		if err != nil || strings.Contains(string(out), c.text) != c.want {
 			t.Errorf("helm template %s: error %v, want the presence of %q to be %v", c.flags, err, c.text, c.want)

@@ -19,8 +19,8 @@ checkImage: true
 upstreamSecret: ""
 
 # An existing Secret with the key join-token. By default, the chart generates RELEASE-sidecars and keeps it through
-# upgrades and uninstalls. Set this if you render the chart without cluster access, as 'helm template' and Argo CD do:
-# they generate another token each time.
+# upgrades and uninstalls. Without cluster access, as in 'helm template' and Argo CD, it cannot keep one, and fails
+# unless this is set.
 joinTokenSecret: ""
 
 # Points the application's containers at the sidecar. The chart cannot see into ConfigMaps, Secrets or images.
