@@ -32,7 +32,8 @@ type Options struct {
 	AcceptLastOffset bool
 	AcceptAnyExit    bool
 	TrustCommits     bool
-	ReadGroups       []string // other groups that are not paused
+	ReadGroups       []string // patterns of the other groups that are not paused
+	PauseOtherGroups bool     // the remaining ones may go without the records of topics outside the file
 }
 
 // Task is what a worker has been asked to do.

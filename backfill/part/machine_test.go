@@ -147,20 +147,6 @@ func TestRequestsThatCouldHarmProductionAreRefused(t *testing.T) {
 	}
 }
 
-func TestOtherGroupIsNamedAndPausedUnlessItMayRead(t *testing.T) {
-	options := usual
-	options.ReadGroups = []string{"prices"}
-	h := joined(t, 0, 10, options)
-	for id, want := range map[string]string{"prices": "", "audit": "audit"} {
-		if paused, _ := h.send(&kmsg.JoinGroupRequest{Group: id, ProtocolType: "consumer"}); paused != want {
-			t.Errorf("a join of %s pauses %q, want %q", id, paused, want)
-		}
-	}
-	if got := h.Progress().Warnings; len(got) != 1 || !strings.Contains(got[0], "--read-group audit") {
-		t.Errorf("got the warnings %q, want one about audit", got)
-	}
-}
-
 func TestMemberThatNeverHadAPartitionMayComeAndGo(t *testing.T) {
 	h := joined(t, 0, 10, usual)
 	h.fetch(0, 1<<20)

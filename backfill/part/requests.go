@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -59,7 +58,11 @@ func (m *Machine) Admit(now time.Time, key kmsg.Key, req kmsg.Request) (pauseGro
 
 	switch req := req.(type) {
 	case *kmsg.JoinGroupRequest:
-		return m.noteJoin(req.Group), true
+		var topics []string
+		for _, p := range req.Protocols {
+			topics = append(topics, subscribedTopics(p)...)
+		}
+		return m.admitJoin(req.Group, topics)
 	case *kmsg.SASLHandshakeRequest:
 		// The login is passed to a broker, which may accept it.
 		m.sawSASL = true
@@ -73,7 +76,7 @@ func (m *Machine) Admit(now time.Time, key kmsg.Key, req kmsg.Request) (pauseGro
 		if req.MemberEpoch == 0 {
 			// A KIP-848 consumer keeps its id when it joins again.
 			delete(m.leavers, req.MemberID)
-			return m.noteJoin(req.Group), true
+			return m.admitJoin(req.Group, subscriptionOf(req))
 		}
 		if req.MemberEpoch < 0 {
 			m.noteLeave(now, req.Group, req.MemberID)
@@ -131,10 +134,7 @@ func (m *Machine) objectToFramework(req kmsg.Request) string {
 	switch req := req.(type) {
 	case *kmsg.JoinGroupRequest:
 		for _, p := range req.Protocols {
-			// The topics come first, so an error in the later fields does not matter.
-			var subscription kmsg.ConsumerMemberMetadata
-			_ = subscription.ReadFrom(p.Metadata)
-			if reason := m.objectToSubscription(req.Group, p.Name, subscription.Topics); reason != "" {
+			if reason := m.objectToSubscription(req.Group, p.Name, subscribedTopics(p)); reason != "" {
 				return reason
 			}
 		}
@@ -148,7 +148,7 @@ func (m *Machine) objectToSubscription(id, assignor string, topics []string) str
 	framework := quirks.FrameworkOf(assignor, id, topics)
 	hasChangelog := slices.ContainsFunc(topics, func(topic string) bool { return quirks.IsChangelog(assignor, id, topic) })
 	isOwnGroup := id == m.task.Group
-	getsRecords := isOwnGroup || slices.Contains(m.options.ReadGroups, id)
+	getsRecords := isOwnGroup || m.mayRead(id)
 
 	switch {
 	case hasChangelog && getsRecords:
@@ -178,21 +178,6 @@ func (m *Machine) objectToSecurity(what string) {
 		return
 	}
 	m.failf(NotJoined, "%s", text)
-}
-
-func (m *Machine) noteJoin(id string) (pauseGroup string) {
-	if id == m.task.Group {
-		m.sawJoin = true
-		return ""
-	}
-
-	m.otherGroups[id] = true
-	if slices.Contains(m.options.ReadGroups, id) {
-		return ""
-	}
-	m.warn(fmt.Sprintf("the application has also joined group %s, which gets no records. If it needs them, "+
-		"as for a lookup table, stop now and add --read-group %s", phrase.Group(id), phrase.Escape(phrase.ShellQuote(id))))
-	return id
 }
 
 // checkCommit fails the part if a commit covers records that have not been delivered.

@@ -16,7 +16,7 @@ import (
 func TestOtherGroupGetsNothing(t *testing.T) {
 	t.Parallel()
 	s := simpleScene(t)
-	s.expectExact(s.start(s.app("two-groups")), "other group has 0", "--read-group "+s.name+"-other")
+	s.expectExact(s.start(s.app("two-groups")), "other group has 0", s.name+"-other", "which gets no records")
 
 	groups, err := s.admin().ListGroups(rig.Context(t))
 	rig.Check(t, err)

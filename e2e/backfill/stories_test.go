@@ -43,13 +43,14 @@ func TestSinkWhoseFinalUploadFailsIsNotDone(t *testing.T) {
 	s.expectExact(s.start(behindShell(s.app("plain"))))
 }
 
-func TestLookupGroupReadsWithTheFlag(t *testing.T) {
+func TestLookupGroupIsRefusedUntilItMayRead(t *testing.T) {
 	t.Parallel()
 	s := simpleScene(t)
 	table := newScene(t, s.kafka, 1)
 	table.produce(0, values(100))
 	app := withEnv(s.app("looks-up"), "TABLE_TOPIC="+table.name)
-	s.expectExact(s.start(app, "--read-group", s.name+"-table"), "table has 100")
+	s.expect(s.start(app), 1, "--read-group "+s.name+"-table", "--pause-other-groups")
+	s.expectExact(s.start(app, "--read-group", "*-table"), "table has 100")
 }
 
 func TestSlowLastRecordDoesNotBringTheNextOne(t *testing.T) {

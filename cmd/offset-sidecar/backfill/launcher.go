@@ -392,7 +392,7 @@ func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 		how = "failed twice at the same offsets"
 	}
 	l.problem = cmp.Or(l.problem, fmt.Errorf("part %d %s: %w", p.index, how, failure))
-	if !hasJoined || slices.Contains([]part.Cause{part.Unsupported, part.Unwatchable, part.Skipped}, failure.Cause) {
+	if !hasJoined || slices.Contains([]part.Cause{part.Unsupported, part.Unwatchable, part.Skipped, part.OtherGroup}, failure.Cause) {
 		l.isHalted = true
 	}
 	switch {

@@ -45,13 +45,13 @@ func oldestRecord(ctx context.Context, k *remote.Kafka, topic string, ranges ran
 
 // describeRetention says how long a topic's oldest record is safe.
 func describeRetention(now time.Time, topic string, oldest time.Time, cleanups preflight.Cleanups) string {
-	cleanup, isKnown := cleanups[topic]
+	cleanup := cleanups[topic]
 	left := oldest.Add(cleanup.Retention).Sub(now)
 
 	var text string
 	switch {
-	case !isKnown:
-		text = "unknown, because the login lacks DescribeConfigs; make sure that the topic is not compacted"
+	case cleanup.Err != nil:
+		text = "unknown, because the login lacks DescribeConfigs"
 	case cleanup.Retention == 0:
 		text = "records do not expire with age"
 	case oldest.IsZero():

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -17,9 +18,11 @@ type Cleanup struct {
 	IsCompacted  bool
 	Retention    time.Duration // 0 if records do not expire with age
 	HasSizeLimit bool
+	// Err is the broker's reason for not showing the topic's configuration. The other fields are then zero.
+	Err error
 }
 
-// Cleanups holds a Cleanup by topic. It lacks the topics whose configuration the login may not read.
+// Cleanups holds a Cleanup by topic.
 type Cleanups map[string]Cleanup
 
 // ReadCleanups reads the configuration of topics.
@@ -39,9 +42,9 @@ func ReadCleanups(ctx context.Context, k *remote.Kafka, topics []string) (Cleanu
 
 	all := Cleanups{}
 	for _, r := range resp.(*kmsg.DescribeConfigsResponse).Resources {
-		if r.ErrorCode == 0 {
-			all[r.ResourceName] = parseCleanup(r.Configs)
-		}
+		cleanup := parseCleanup(r.Configs)
+		cleanup.Err = kerr.ErrorForCode(r.ErrorCode)
+		all[r.ResourceName] = cleanup
 	}
 	return all, nil
 }
@@ -65,9 +68,14 @@ func parseCleanup(configs []kmsg.DescribeConfigsResponseResourceConfig) Cleanup 
 	return cleanup
 }
 
-// RefuseCompacted returns an error if a topic is compacted.
+// RefuseCompacted returns an error if a topic is compacted, or may be.
 func (all Cleanups) RefuseCompacted() error {
 	for _, topic := range slices.Sorted(maps.Keys(all)) {
+		if err := all[topic].Err; err != nil {
+			return badRangef("cannot tell whether topic %s is compacted, in which case an old record could overwrite a "+
+				"newer one (%v); grant the login DescribeConfigs on it, or add --allow-compacted if order does not matter",
+				topic, err)
+		}
 		if all[topic].IsCompacted {
 			return badRangef("topic %s is compacted, so its records are probably updates, and an old one could "+
 				"overwrite a newer one; stop the group and use --by-key, which keeps each key in order, or add "+

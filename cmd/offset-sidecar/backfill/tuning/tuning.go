@@ -72,9 +72,13 @@ var Flags = []cli.Flag{
 	},
 	&cli.StringSliceFlag{
 		Name:  "read-group",
-		Usage: "let the application's other `GROUP` read topics outside the range file; its offsets stay in the worker",
+		Usage: "let the application's other `GROUP` read topics outside the range file; * stands for any text",
 	},
-	&cli.BoolFlag{Name: "allow-compacted", Usage: "run a backfill even if a topic is compacted"},
+	&cli.BoolFlag{
+		Name:  "pause-other-groups",
+		Usage: "give no records to the application's other groups, except those in --read-group",
+	},
+	&cli.BoolFlag{Name: "allow-compacted", Usage: "run a backfill even if a topic is compacted, or if the login cannot tell"},
 	&cli.BoolFlag{
 		Name:  "force",
 		Usage: "run a backfill even if a topic is compacted, or if another sidecar may be listening on this machine",
@@ -118,6 +122,7 @@ func Parse(c *subcommand.Invocation) (Options, error) {
 			AcceptAnyExit:    c.Bool("accept-any-exit"),
 			TrustCommits:     c.Bool("trust-commits"),
 			ReadGroups:       c.StringSlice("read-group"),
+			PauseOtherGroups: c.Bool("pause-other-groups"),
 		},
 		Force:          c.Bool("force"),
 		AllowCompacted: c.Bool("allow-compacted"),
@@ -150,6 +155,7 @@ func (o Options) Args() (args []string) {
 	for _, id := range o.ReadGroups {
 		add("read-group", id, "")
 	}
+	add("pause-other-groups", o.PauseOtherGroups, false)
 	add("allow-compacted", o.AllowCompacted, false)
 	add("force", o.Force, false)
 

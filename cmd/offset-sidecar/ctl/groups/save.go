@@ -147,7 +147,7 @@ func refuseFinished(path string, added rangefile.File) error {
 	return nil
 }
 
-// warnOfCompaction warns of the topics whose backfill would be refused. A login that cannot see that gets no warning.
+// warnOfCompaction warns of the topics that are known to be compacted, whose backfill would be refused.
 func (s *savedSkips) warnOfCompaction(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) {
 	if ranges.Count() == 0 {
 		return

@@ -1,0 +1,56 @@
+package part
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// admitJoin is Admit for a request that joins a group.
+//
+// Another group that reads a topic outside the file may fill a lookup table, or may do production's work. The first must
+// get its records, and the second must not, so the user has to say which it is.
+func (m *Machine) admitJoin(id string, topics []string) (pauseGroup string, ok bool) {
+	if id == m.task.Group {
+		m.sawJoin = true
+		return "", true
+	}
+
+	m.otherGroups[id] = true
+	if m.mayRead(id) {
+		return "", true
+	}
+
+	outside := slices.IndexFunc(topics, func(topic string) bool { return !m.fileTopics[topic] })
+	if outside >= 0 && !m.options.PauseOtherGroups {
+		m.failf(OtherGroup, "the application joins group %s to read %s, but the backfill is for group %s. If it needs "+
+			"those records, as for a lookup table, add --read-group %s; otherwise add --pause-other-groups",
+			phrase.Group(id), phrase.Escape(topics[outside]), phrase.Group(m.task.Group), phrase.Escape(phrase.ShellQuote(id)))
+		return "", false
+	}
+	m.warn(fmt.Sprintf("the application has also joined group %s, which gets no records", phrase.Group(id)))
+	return id, true
+}
+
+// mayRead reports whether --read-group names a group.
+func (m *Machine) mayRead(id string) bool {
+	return slices.ContainsFunc(m.options.ReadGroups, func(pattern string) bool { return ownership.Matches(pattern, id) })
+}
+
+func subscribedTopics(p kmsg.JoinGroupRequestProtocol) []string {
+	// The topics come first, so an error in the later fields does not matter.
+	var subscription kmsg.ConsumerMemberMetadata
+	_ = subscription.ReadFrom(p.Metadata)
+	return subscription.Topics
+}
+
+// subscriptionOf returns a KIP-848 member's topics, and its regular expression as if that were one more.
+func subscriptionOf(req *kmsg.ConsumerGroupHeartbeatRequest) []string {
+	if regex := req.SubscribedTopicRegex; regex != nil && *regex != "" {
+		return append(slices.Clone(req.SubscribedTopicNames), *regex)
+	}
+	return req.SubscribedTopicNames
+}
