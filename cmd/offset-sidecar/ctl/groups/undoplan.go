@@ -177,7 +177,7 @@ func addKafkaHistory(
 	}
 
 	return readKafkaHistory(ctx, c, client, q, p.local, func(log *offsetslog.Log) error {
-		clock := newBrokerClock(p.local)
+		clock := newBrokerClock(p.local, p.then)
 		snapshot, err := log.AsOf(ctx, p.then, p.currentPartitions(q), isWanted, clock.check)
 		if err != nil {
 			return err

@@ -3,6 +3,7 @@ package groups
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -45,7 +46,7 @@ func planOf(sidecars, kafka commits, prepare func(*undoPlan)) *undoPlan {
 	snapshot := &offsetslog.Snapshot{
 		Commits: map[group.Partition]group.Commit{}, Missing: map[group.Partition]time.Time{}, Compacted: true,
 	}
-	clock := newBrokerClock(p.local)
+	clock := newBrokerClock(p.local, p.then)
 	for _, c := range historyOf(kafka).Commits {
 		snapshot.Missing[c.TopicPartition()] = c.At
 		clock.check(c)
@@ -122,6 +123,7 @@ func TestUndoSkipsNothingIfTheBrokersClockIsBehind(t *testing.T) {
 		"a copy is early":        {thinned, commits{{0, 9, 140}, {0, 5, 95}}, nil, "0:2"},
 		"a thinned one is early": {commits{{0, 9, 150}, {0, 6, 140}, {0, 2, 20}}, commits{{0, 7, 135}, {0, 5, 95}}, nil, "0:2"},
 		"in another partition":   {commits{{1, 9, 150}, {0, 9, 150}, {1, 2, 20}, {0, 2, 20}}, commits{{1, 9, 140}, {0, 5, 95}}, nil, "0:2 1:2"},
+		"below an older peak":    {append(slices.Clone(thinned), [4]int64{0, 50, 10}), commits{{0, 9, 140}, {0, 5, 95}}, nil, "0:2"},
 		"a rewind still wins":    {thinned, commits{{0, 9, 140}, {0, 1, 95}}, nil, "0:1"},
 		"read again later":       {append(commits{{0, 9, 190}, {0, 3, 160}}, thinned...), commits{{0, 9, 152}, {0, 5, 95}}, nil, "0:5"},
 		"imported later":         {append(commits{{0, 12, 190, imported}}, thinned...), commits{{0, 12, 170}, {0, 5, 95}}, nil, "0:5"},
