@@ -17,8 +17,11 @@ func TestImportPointsOutRenamedCopy(t *testing.T) {
 		flags              string
 		isFromFile         bool
 		wantsHint          bool
+		wants              []string // instead of the hint for old.t
 	}{
-		"renamed":                 {atTarget: []string{"old.t", "old.eu.t"}, wantsHint: true},
+		"renamed":                 {atTarget: []string{"old.t"}, wantsHint: true},
+		"from two clusters":       {atTarget: []string{"eu.t", "us.t"}, wants: []string{`one of eu\.t, us\.t may be`, "--topic COPY"}},
+		"beside a similar name":   {atTarget: []string{"old.t", "T"}, isFromFile: true, wants: []string{`did you mean .?T`, `old\.t may be`}},
 		"with trusted offsets":    {atTarget: []string{"old.t"}, flags: " --trust-offsets", wantsHint: true},
 		"from a file":             {atTarget: []string{"old.t"}, isFromFile: true, wantsHint: true},
 		"beside its old name":     {atTarget: []string{"old.t", "t"}, wantsHint: true},
@@ -41,6 +44,10 @@ func TestImportPointsOutRenamedCopy(t *testing.T) {
 				from = cmdtest.File(t, "offsets.csv", "g,t,0,40\n")
 			}
 			args := "import --execute --bootstrap " + target + test.flags + " " + from
+			if test.wants != nil {
+				g.expect(args, exit.Failed, test.wants...)
+				return
+			}
 			if !test.wantsHint {
 				cmdtest.AssertLacks(t, g.expect(args, exit.Failed), "rename")
 				return

@@ -42,12 +42,15 @@ func renamedCopyHint(topic string, candidates kadm.TopicDetails) string {
 		return ""
 	}
 
-	// The shortest name has the fewest prefixes. In a.b.t, the copied topic is probably b.t.
-	copied := slices.MinFunc(copies, func(a, b string) int { return len(a) - len(b) })
-	return fmt.Sprintf("%[1]s may be its copy, because MirrorMaker 2 and MSK Replicator rename topics by default. "+
+	// Several copies may come from several clusters, and only the user knows which is which.
+	subject, copied := phrase.Escape(copies[0]), phrase.Escape(copies[0])
+	if len(copies) > 1 {
+		subject, copied = "one of "+phrase.ShortList(copies, " and "), "COPY"
+	}
+	return fmt.Sprintf("%s may be its copy, because MirrorMaker 2 and MSK Replicator rename topics by default. "+
 		"Copy it under its own name (MirrorMaker 2: "+
 		"replication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy; "+
-		"MSK Replicator: identical topic names), and import again. Or subscribe the consumers to %[1]s, and run "+
-		"'groups seek GROUP --topic %[1]s --to TIME' with a time before the oldest record that they have not read",
-		phrase.Escape(copied))
+		"MSK Replicator: identical topic names), and import again. Or subscribe the consumers to the copy, and run "+
+		"'groups seek GROUP --topic %s --to TIME' with a time before the oldest record that they have not read",
+		subject, copied)
 }

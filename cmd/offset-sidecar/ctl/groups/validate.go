@@ -66,7 +66,7 @@ func dropInvalid(
 	return valid, nil
 }
 
-// suggestTopicsForFile returns a hint for each missing topic that a file names: its renamed copy, or a similar name.
+// suggestTopicsForFile returns a hint for each missing topic that a file names: a similar name, and any renamed copy.
 func suggestTopicsForFile(
 	ctx context.Context, k *remote.Kafka, all []position, topics kadm.TopicDetails,
 ) map[string]string {
@@ -80,7 +80,7 @@ func suggestTopicsForFile(
 		existing := userTopics(ctx, k)
 		suggestions[p.Topic] = phrase.DidYouMean(p.Topic, existing.Names())
 		if hint := renamedCopyHint(p.Topic, existing); hint != "" {
-			suggestions[p.Topic] = "; " + hint
+			suggestions[p.Topic] = "; " + hint + suggestions[p.Topic]
 		}
 	}
 	return suggestions
