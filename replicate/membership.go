@@ -426,6 +426,7 @@ func (m *membership) acceptForward(conn net.Conn, from peer.Identity) {
 		_ = conn.Close()
 		return
 	}
+	go m.closeIfOutdated(conn, from.Node)
 	m.config.Forwarded(conn, from.Node)
 }
 

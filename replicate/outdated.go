@@ -3,10 +3,12 @@ package replicate
 import (
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
 // A sidecar from before oldestPeerVersion is outdated: it speaks the peer protocol, but would serve groups by other
@@ -49,6 +51,33 @@ func (m *membership) outdatedError(node string) error {
 	}
 	return fmt.Errorf("a sidecar older than %s cannot share a cluster with version %s; %s",
 		oldestPeerVersion, m.config.Version, upgradeStep)
+}
+
+// closeIfOutdated waits until gossip knows the node that has opened conn, and closes conn if that node is outdated. A node
+// that joins through a third one can connect before its version is known. Its next handshake is then refused.
+func (m *membership) closeIfOutdated(conn net.Conn, node string) {
+	<-m.opened
+	if m.gossip == nil {
+		return
+	}
+
+	for {
+		changed := m.gossip.Changed()
+		if other, isKnown := m.gossip.Member(node); isKnown {
+			if m.isOutdated(other) {
+				_ = conn.Close()
+			}
+			return
+		}
+
+		select {
+		case <-changed:
+		case <-peer.Closed(conn):
+			return
+		case <-m.ctx.Done():
+			return
+		}
+	}
 }
 
 // outdatedClusterError returns an error if at least half of the cluster's running members are outdated.

@@ -2,6 +2,9 @@ package replicate
 
 import (
 	"errors"
+	"io"
+	"net"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -81,4 +84,47 @@ func TestOutdatedNodeGetsNoRoleAndNoService(t *testing.T) {
 		}
 		f.put("a", "2")
 	})
+}
+
+// A sidecar that joins through a third one can reach the active sidecar before gossip has told that about it.
+func TestForwardingEndsOnceGossipShowsThatTheNodeIsOutdated(t *testing.T) {
+	t.Parallel()
+	for version, want := range map[string]error{"0.7.0": io.EOF, "0.8.0": os.ErrDeadlineExceeded} {
+		memnet.Run(t, version, func(t *testing.T) {
+			f := newFleet(t, 2, func(i int, c *Config) {
+				running("0.9.0", 3)(i, c)
+				c.Cluster.Forwarded = func(conn net.Conn, _ string) { _, _ = io.Copy(io.Discard, conn) }
+			})
+			active := f.active().n
+
+			dir := t.TempDir()
+			unknown := f.add(dir, func(_ int, c *Config) {
+				c.Cluster.Join = nil
+				c.Cluster.BootstrapExpect = 3
+			})
+			identity := unknown.n.membership.identity()
+			unknown.stop()
+
+			port, err := peer.Open(peer.Config{
+				Bind: "127.0.0.1:0", Net: memnet.Net(t), Identity: func() peer.Identity { return identity },
+				Resolve: func(string) (string, bool) { return active.membership.port.Addr().String(), true },
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer port.Close()
+			conn, _, err := port.Dial(t.Context(), active.ID(), peer.KindForward)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+
+			f.add(dir, running(version, 2))
+			wait.For(t, "gossip has the node", func() bool { return active.membership.alive(identity.Node) })
+			_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
+			if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, want) {
+				t.Errorf("reading the connection returned %v, want %v", err, want)
+			}
+		})
+	}
 }
