@@ -64,9 +64,27 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 		return nil
 	}
 
-	// On a full disk the offsets are written without this record, because that disk may be about to be lost.
-	m.edit(func(ed group.Editor) { ed.RecordSent(e.id, offsets) })
+	m.recordSent(e.id, offsets)
 	return &Action{Kind: Write, Claim: e.claim.member, Offsets: offsets}
+}
+
+// recordSent records a Write in the bases. On a full disk the offsets are written without that record, because the disk
+// may be about to be lost. A partition's first Write always needs it, or the next Read would take that offset for one
+// that the consumers have never seen, and go back to it (wasNeverCompared).
+func (m *Machine) recordSent(id string, offsets []group.Offset) {
+	record := func(ed group.Editor) { ed.RecordSent(id, offsets) }
+	if m.edit(record) {
+		return
+	}
+
+	bases := m.state.Bases(id)
+	isFirst := func(o group.Offset) bool {
+		base, isRecorded := bases[o.Partition]
+		return !isRecorded || base.Stored == none
+	}
+	if slices.ContainsFunc(offsets, isFirst) {
+		m.forceEdit(record)
+	}
 }
 
 // staleTopicsOfBatch returns the topics of the batch whose metadata is older than TopicsFreshFor.

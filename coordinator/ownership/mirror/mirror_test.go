@@ -688,3 +688,27 @@ func TestLeaseTransferDoesNotImplyNoActiveSidecar(t *testing.T) {
 		}
 	})
 }
+
+// The sidecars must not take their own copy for an offset that the consumers have never seen, and go back to it.
+func TestOffsetMirroredOnAFullDiskDoesNotUndoTheNextCommit(t *testing.T) {
+	for _, earlier := range []int64{-1, 3} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			if earlier >= 0 {
+				w.Upstream.MustRequest(t, commit("orders", earlier))
+			}
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), fmt.Sprint(earlier))
+			first := w.Session(100).Submit(commit("orders", 7))
+			synctest.Wait()
+			first.Expect(t, "NONE")
+			w.Log.DiskFull.Store(true)
+			time.Sleep(10 * time.Second)
+			w.ExpectUpstreamOffset(7)
+
+			w.Log.DiskFull.Store(false)
+			time.Sleep(2 * time.Second)
+			w.Session(101).Submit(commit("orders", 8))
+			synctest.Wait()
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "8")
+		})
+	}
+}
