@@ -23,6 +23,8 @@ type entry struct {
 	pauses     pauseCopy  // the upstream copy of its pauses
 	protection protection // whether it is reported as unprotected
 
+	unrecorded []group.Offset // confirmed writes that a full disk has kept out of the bases, oldest first
+
 	dueAt    time.Time // when to advance it again; zero if only an event can
 	dueOrder uint64    // orders the entries that have the same dueAt
 	slot     slot

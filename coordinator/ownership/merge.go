@@ -13,6 +13,7 @@ import (
 
 // importOffsets applies a Read of a group that others are not using. It reports false if the group must be read again.
 func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRecord, wanted intent) bool {
+	m.recordConfirmed(e)
 	mg := m.newMerge(e, r, record)
 
 	// A group that is not mirrored is imported only once.

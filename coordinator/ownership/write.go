@@ -64,27 +64,10 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 		return nil
 	}
 
-	m.recordSent(e.id, offsets)
+	// On a full disk the offsets are written without this record, because that disk may be about to be lost.
+	m.recordConfirmed(e)
+	m.edit(func(ed group.Editor) { ed.RecordSent(e.id, offsets) })
 	return &Action{Kind: Write, Claim: e.claim.member, Offsets: offsets}
-}
-
-// recordSent records a Write in the bases. On a full disk the offsets are written without that record, because the disk
-// may be about to be lost. A partition's first Write always needs it, or the next Read would take that offset for one
-// that the consumers have never seen, and go back to it (wasNeverCompared).
-func (m *Machine) recordSent(id string, offsets []group.Offset) {
-	record := func(ed group.Editor) { ed.RecordSent(id, offsets) }
-	if m.edit(record) {
-		return
-	}
-
-	bases := m.state.Bases(id)
-	isFirst := func(o group.Offset) bool {
-		base, isRecorded := bases[o.Partition]
-		return !isRecorded || base.Stored == none
-	}
-	if slices.ContainsFunc(offsets, isFirst) {
-		m.forceEdit(record)
-	}
 }
 
 // staleTopicsOfBatch returns the topics of the batch whose metadata is older than TopicsFreshFor.
@@ -146,7 +129,21 @@ func writeSize(id string, o group.Offset) int {
 func (m *Machine) confirmWrite(e *entry, a *Action, r *Result) {
 	wasRejected := func(o group.Offset) bool { return r.Codes[o.Partition] != 0 }
 	stored := slices.DeleteFunc(slices.Clone(a.Offsets), wasRejected)
-	m.edit(func(ed group.Editor) { ed.RecordStored(e.id, stored) })
+	e.unrecorded = append(e.unrecorded, stored...)
+	m.recordConfirmed(e)
+}
+
+// recordConfirmed stores the confirmed writes in the bases, unless the disk is full. It must precede every other use of
+// the bases, or a Read would take the sidecars' own offsets for someone else's.
+func (m *Machine) recordConfirmed(e *entry) {
+	if len(e.unrecorded) == 0 {
+		return
+	}
+
+	isRecorded := m.edit(func(ed group.Editor) { ed.RecordStored(e.id, e.unrecorded) })
+	if isRecorded {
+		e.unrecorded = nil
+	}
 }
 
 // finishWrite handles the response to a Write, and ends the batch if that was its last one.

@@ -701,10 +701,12 @@ func TestOffsetMirroredOnAFullDiskDoesNotUndoTheNextCommit(t *testing.T) {
 			synctest.Wait()
 			first.Expect(t, "NONE")
 			w.Log.DiskFull.Store(true)
+			w.Log.FailAppends.Store(true)
 			time.Sleep(10 * time.Second)
 			w.ExpectUpstreamOffset(7)
 
 			w.Log.DiskFull.Store(false)
+			w.Log.FailAppends.Store(false)
 			time.Sleep(2 * time.Second)
 			w.Session(101).Submit(commit("orders", 8))
 			synctest.Wait()
