@@ -21,7 +21,7 @@ func (m *Machine) admitJoin(id string, topics []string) (pauseGroup string, ok b
 
 	m.otherGroups[id] = true
 	if m.mayRead(id) {
-		return "", true
+		return "", m.admitReader(id, topics)
 	}
 
 	outside := slices.IndexFunc(topics, func(topic string) bool { return !m.fileTopics[topic] })
@@ -33,6 +33,18 @@ func (m *Machine) admitJoin(id string, topics []string) (pauseGroup string, ok b
 	}
 	m.warn(fmt.Sprintf("the application has also joined group %s, which gets no records", phrase.Group(id)))
 	return id, true
+}
+
+// admitReader fails the part if a group in --read-group subscribes to a topic of the file. A Fetch request names no
+// group, so it could not be told from the part's own.
+func (m *Machine) admitReader(id string, topics []string) bool {
+	inFile := slices.IndexFunc(topics, func(topic string) bool { return m.fileTopics[topic] })
+	if inFile >= 0 {
+		m.failf(OtherGroup, "--read-group names group %s, which reads %s, but only group %s may read the topics of the "+
+			"range file: turn that subscription off in the copies, or narrow --read-group",
+			phrase.Group(id), phrase.Escape(topics[inFile]), phrase.Group(m.task.Group))
+	}
+	return inFile < 0
 }
 
 // mayRead reports whether --read-group names a group.

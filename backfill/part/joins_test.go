@@ -20,7 +20,8 @@ func joinsOf(id string, topics ...string) []kmsg.Request {
 
 func TestOtherGroupThatMayFillALookupTableFailsThePart(t *testing.T) {
 	byRegex := &kmsg.ConsumerGroupHeartbeatRequest{Group: "table", SubscribedTopicRegex: new("prices.*")}
-	for _, join := range append(joinsOf("table", "t", "prices"), byRegex) {
+	later := &kmsg.ConsumerGroupHeartbeatRequest{Group: "table", MemberEpoch: 1, SubscribedTopicNames: []string{"prices"}}
+	for _, join := range append(joinsOf("table", "t", "prices"), byRegex, later) {
 		h := joined(t, 0, 10, usual)
 		if _, ok := h.send(join); ok {
 			t.Errorf("%#v was admitted", join)
@@ -52,5 +53,17 @@ func TestOtherGroupIsPausedAndNamedUnlessItMayRead(t *testing.T) {
 				t.Errorf("%+v: admitted is %v, the paused group %q, and the warnings %q", c, ok, paused, warnings)
 			}
 		}
+	}
+}
+
+func TestGroupThatMayReadGetsNoTopicOfTheFile(t *testing.T) {
+	options := usual
+	options.ReadGroups = []string{"*"}
+	for _, join := range joinsOf("table", "prices", "t") {
+		h := joined(t, 0, 10, options)
+		if _, ok := h.send(join); ok {
+			t.Errorf("%#v was admitted", join)
+		}
+		h.expectFailure(OtherGroup, "which reads t,")
 	}
 }

@@ -80,6 +80,10 @@ func (m *Machine) Admit(now time.Time, key kmsg.Key, req kmsg.Request) (pauseGro
 		}
 		if req.MemberEpoch < 0 {
 			m.noteLeave(now, req.Group, req.MemberID)
+		} else if topics := subscriptionOf(req); len(topics) > 0 {
+			// The member has changed its subscription. Its group was paused when it joined.
+			_, ok = m.admitJoin(req.Group, topics)
+			return "", ok
 		}
 	case *kmsg.OffsetCommitRequest:
 		if req.Group == m.task.Group {

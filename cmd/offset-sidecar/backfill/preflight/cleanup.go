@@ -44,6 +44,9 @@ func ReadCleanups(ctx context.Context, k *remote.Kafka, topics []string) (Cleanu
 	for _, r := range resp.(*kmsg.DescribeConfigsResponse).Resources {
 		cleanup := parseCleanup(r.Configs)
 		cleanup.Err = kerr.ErrorForCode(r.ErrorCode)
+		if kerr.IsRetriable(cleanup.Err) {
+			return nil, k.WrapErr("reading the configuration of topic "+r.ResourceName, cleanup.Err)
+		}
 		all[r.ResourceName] = cleanup
 	}
 	return all, nil
