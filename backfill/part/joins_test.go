@@ -59,11 +59,21 @@ func TestOtherGroupIsPausedAndNamedUnlessItMayRead(t *testing.T) {
 func TestGroupThatMayReadGetsNoTopicOfTheFile(t *testing.T) {
 	options := usual
 	options.ReadGroups = []string{"*"}
-	for _, join := range joinsOf("table", "prices", "t") {
+	byRegex := &kmsg.ConsumerGroupHeartbeatRequest{Group: "table", SubscribedTopicRegex: new("prices|[s-u]")}
+	for _, join := range append(joinsOf("table", "prices", "t"), byRegex) {
 		h := joined(t, 0, 10, options)
 		if _, ok := h.send(join); ok {
 			t.Errorf("%#v was admitted", join)
 		}
 		h.expectFailure(OtherGroup, "which reads t,")
+	}
+}
+
+func TestGroupThatMayReadIsAdmittedIfItsRegexMatchesOnlyPartOfAName(t *testing.T) {
+	options := usual
+	options.ReadGroups = []string{"table"}
+	h := joined(t, 0, 10, options)
+	if _, ok := h.send(&kmsg.ConsumerGroupHeartbeatRequest{Group: "table", SubscribedTopicRegex: new("(prices)?")}); !ok {
+		t.Error("the join was refused")
 	}
 }

@@ -62,7 +62,7 @@ func (m *Machine) Admit(now time.Time, key kmsg.Key, req kmsg.Request) (pauseGro
 		for _, p := range req.Protocols {
 			topics = append(topics, subscribedTopics(p)...)
 		}
-		return m.admitJoin(req.Group, topics)
+		return m.admitJoin(req.Group, subscription{topics: topics})
 	case *kmsg.SASLHandshakeRequest:
 		// The login is passed to a broker, which may accept it.
 		m.sawSASL = true
@@ -80,9 +80,9 @@ func (m *Machine) Admit(now time.Time, key kmsg.Key, req kmsg.Request) (pauseGro
 		}
 		if req.MemberEpoch < 0 {
 			m.noteLeave(now, req.Group, req.MemberID)
-		} else if topics := subscriptionOf(req); len(topics) > 0 {
+		} else if s := subscriptionOf(req); !s.isEmpty() {
 			// The member has changed its subscription. Its group was paused when it joined.
-			_, ok = m.admitJoin(req.Group, topics)
+			_, ok = m.admitJoin(req.Group, s)
 			return "", ok
 		}
 	case *kmsg.OffsetCommitRequest:
