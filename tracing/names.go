@@ -140,7 +140,7 @@ var series = [seriesCount]struct {
 	RaftTerm:              {"offset_sidecar_raft_term", gauge, "Current Raft term, which increases with each election. 0 on a forwarder."},
 	RaftContact:           {"offset_sidecar_raft_last_contact_seconds", durationGauge, "Time since this voter or standby last heard from the active sidecar. 0 on the active sidecar."},
 	StoreBytes:            {"offset_sidecar_store_bytes", gauge, "Size of the database in the data directory, in bytes."},
-	DiskFree:              {"offset_sidecar_disk_free_bytes", gauge, "Free disk space for the data directory, in bytes. Commits are refused below 72 MiB."},
+	DiskFree:              {"offset_sidecar_disk_free_bytes", gauge, "Free disk space for the data directory, in bytes. Commits are refused when it runs low."},
 	BackfillOffsets:       {"offset_sidecar_backfill_offsets", gauge, "Offsets in this backfill worker's part. 0 on all other sidecars."},
 	BackfillDelivered:     {"offset_sidecar_backfill_delivered_offsets", gauge, "Offsets of the part that this backfill worker has delivered to its application."},
 	BackfillCommitted:     {"offset_sidecar_backfill_committed_offsets", gauge, "Offsets of the part that this backfill worker's application has committed."},
