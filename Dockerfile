@@ -2,7 +2,7 @@
 #   docker build -t offset-sidecar .
 #   docker buildx build --platform linux/amd64,linux/arm64 -t offset-sidecar .
 # Go cross-compiles, so no emulator is needed. The default after :- is for builders without BuildKit.
-FROM --platform=${BUILDPLATFORM:-linux} golang:1.26 AS build
+FROM --platform=${BUILDPLATFORM:-linux} golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

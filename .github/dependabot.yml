@@ -22,7 +22,7 @@ updates:
         exclude-patterns: ["github.com/dgraph-io/*", "github.com/hashicorp/*", "github.com/twmb/*"]
 
   - package-ecosystem: github-actions
-    directory: /
+    directories: [/, /.github/actions/*]
     schedule:
       interval: weekly
     groups:

@@ -21,8 +21,9 @@ jobs:
           fetch-depth: 0 # the upgrade tests build earlier releases
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26" # the newest patch release; go.mod names the oldest
+          go-version: "1.27" # the newest patch release; go.mod names the oldest
           check-latest: true
+      - uses: ./.github/actions/clients
       - run: .ci/run
 
   vulnerabilities:
@@ -33,6 +34,6 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - run: make vulncheck

@@ -23,9 +23,10 @@ jobs:
           fetch-depth: 0 # the upgrade tests build earlier releases
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false # the runner keeps its own
+      - uses: ./.github/actions/clients
       - run: make full
       - run: make long
         if: github.event_name == 'schedule'

@@ -20,7 +20,8 @@ jobs:
           fetch-depth: 0 # the upgrade tests build earlier releases
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false # the tests run as root, with its caches
+      - uses: ./.github/actions/clients
       - run: make portable

@@ -25,7 +25,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26" # the newest patch release; go.mod names the oldest
+          go-version: "1.27" # the newest patch release; go.mod names the oldest
           check-latest: true
       - uses: azure/setup-helm@v5
       - uses: goreleaser/goreleaser-action@v7

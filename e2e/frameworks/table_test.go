@@ -34,7 +34,7 @@ var rows = map[string]row{
 	"java":          {heading: "Java, with `commitSync` and slow batches", framework: "java"},
 	"spring":        {heading: "Spring for Apache Kafka 4.2", framework: "spring"},
 	"reactor":       {heading: "Reactor Kafka 1.3", framework: "reactor"},
-	"pekko":         {heading: "Pekko Connectors Kafka 1.1", framework: "pekko"},
+	"pekko":         {heading: "Pekko Connectors Kafka 1.2", framework: "pekko"},
 	"streams":       {heading: "Kafka Streams 4.4", framework: "streams"},
 	"connect":       {heading: "A Kafka Connect sink", framework: "connect"},
 	"own-offsets":   {heading: "A Kafka Connect sink with its own offsets", framework: "connect", hasOwnOffsets: true},
@@ -42,8 +42,8 @@ var rows = map[string]row{
 	"faust-table":   {heading: "Faust 0.15, with a table", framework: "faust-table"},
 	"quix":          {heading: "Quix Streams 3.28, with state", framework: "quix"},
 	"goka":          {heading: "Goka", framework: "goka"},
-	"nest-events":   {heading: "NestJS 11, events", framework: "nest-events"},
-	"nest-requests": {heading: "NestJS 11, request-reply", framework: "nest-requests"},
+	"nest-events":   {heading: "NestJS 12, events", framework: "nest-events"},
+	"nest-requests": {heading: "NestJS 12, request-reply", framework: "nest-requests"},
 }
 
 // columns has an experiment for each column of the table. It returns the word for the cell.

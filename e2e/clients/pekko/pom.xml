@@ -9,7 +9,7 @@
     <dependency>
       <groupId>org.apache.pekko</groupId>
       <artifactId>pekko-connectors-kafka_2.13</artifactId>
-      <version>1.1.0</version>
+      <version>1.2.0</version>
     </dependency>
   </dependencies>
 </project>

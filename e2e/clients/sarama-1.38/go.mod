@@ -1,6 +1,6 @@
 module github.com/offset-sidecar/offset-sidecar/e2e/clients/sarama-1.38
 
-go 1.26.0
+go 1.27.0
 
 require github.com/Shopify/sarama v1.38.1
 
