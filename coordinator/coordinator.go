@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -329,7 +329,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	c.calls[call] = r
 	if joins, _ := api.Joins(r.Body); joins {
 		id, _ := api.SingleGroup(r.Body)
-		in.NewID = uuid.NewString()
+		in.NewID = uuid.NewV4().String()
 		in.JustAdopted = c.ownership.WasJustAdopted(now, id)
 		in.Waited = r.Waited(now)
 	}

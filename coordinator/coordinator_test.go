@@ -443,8 +443,7 @@ func TestRepeatedDeactivationsBackOff(t *testing.T) {
 			e := h.MustTake()
 			h.Deliver(replicate.Event{Kind: replicate.Failed, Term: term, Sequence: e.Sequence, Err: errors.New("disk full")})
 			for len(h.Resignations()) < int(term) {
-				time.Sleep(10 * time.Millisecond)
-				synctest.Wait()
+				synctest.Sleep(10 * time.Millisecond)
 			}
 			h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
 			h.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})

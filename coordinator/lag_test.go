@@ -107,8 +107,7 @@ func (m *lagHarness) commits(offset int64) {
 // first waits for the given time and returns the metrics of the group's first partition.
 func (m *lagHarness) first(wait time.Duration) health.GroupPartition {
 	m.t.Helper()
-	time.Sleep(wait)
-	synctest.Wait()
+	synctest.Sleep(wait)
 	groups := m.lagResults.Latest().Groups
 	if groups == nil || len(groups.Groups) != 1 || len(groups.Groups[0].Topics) != 1 || len(groups.Groups[0].Topics[0].Partitions) != 3 {
 		m.t.Fatalf("%+v", groups)
@@ -161,8 +160,7 @@ func TestLagUsesLastKnownLogOffsets(t *testing.T) {
 func TestTooManyPartitionsExportsOnlySums(t *testing.T) {
 	withLag(t, lag.Config{MaxPartitions: 5}, func(m *lagHarness) {
 		m.commits(3500)
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		topic := m.lagResults.Latest().Groups.Groups[0].Topics[0]
 		if topic.Partitions != nil || !topic.LagKnown || topic.Offset != 3500 || m.lagResults.Latest().Groups.Logs[0].Partitions != nil {
 			t.Errorf("%+v", topic)

@@ -122,8 +122,7 @@ func TestMembersStopWhenOthersHaveTheGroupAndTheDiskIsFull(t *testing.T) {
 		join := joinOrders()
 		join.SessionTimeoutMillis = 600_000
 		result := w.Session(100).Submit(join)
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		joined := result.Response.(*kmsg.JoinGroupResponse)
 		sync := &kmsg.SyncGroupRequest{Version: 3, Group: "g", MemberID: joined.MemberID, Generation: joined.Generation}
 		w.ExpectEqual(w.SubmitAndWait(sync, time.Second), "NONE")

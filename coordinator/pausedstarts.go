@@ -3,8 +3,8 @@ package coordinator
 import (
 	"context"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -100,7 +100,7 @@ func (c *Coordinator) fetchAsConsumer(
 	responses := make(chan kmsg.Response, 1)
 	c.Submit(&Request{
 		Body:   req,
-		Client: group.Client{Session: group.Session(uuid.New())},
+		Client: group.Client{Session: group.Session(uuid.NewV4())},
 		Term:   term,
 		Done:   func(response kmsg.Response, _ error) { responses <- response },
 	})

@@ -12,10 +12,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
@@ -45,13 +46,10 @@ func TestFailoversKeepGuarantees(t *testing.T) {
 	if os.Getenv("E2E_LONG") != "" {
 		seeds, steps = 2000, 5000
 	}
-	t.Cleanup(func() { uuid.SetRand(nil) })
 	for seed := range testseed.Each(t, 0, seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 5))
-			var key [32]byte
-			binary.BigEndian.PutUint64(key[:], seed)
-			uuid.SetRand(rand.NewChaCha8(key))
+			cryptotest.SetGlobalRandom(t, seed) // for the member ids
 			withReplicas(t, 2+r.IntN(2), func(l *ledger) { newSimulation(t, l, r).run(steps) })
 		})
 	}

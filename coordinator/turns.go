@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -156,7 +156,7 @@ func (c *Coordinator) serveInPieces(r *Request) bool {
 		for from, more := 0, true; more; more = from > 0 {
 			piece := *r
 			piece.ResponseBudget = budget
-			piece.Client.Session = group.Session(uuid.New())
+			piece.Client.Session = group.Session(uuid.NewV4())
 			if from > 0 {
 				piece.Client.Ordinal = 0 // reuse the topic metadata fetched for the first piece
 			}

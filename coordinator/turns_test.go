@@ -40,8 +40,7 @@ func withManyGroups(t *testing.T, n int, test func(c *Coordinator, h *manualLog,
 func TestShareGroupsCanBeListedWithoutAnUpstreamCluster(t *testing.T) {
 	withManyGroups(t, 1, func(c *Coordinator, h *manualLog, _ []string) {
 		result := newSession(c, 1).Submit(&kmsg.ListGroupsRequest{Version: 5, TypesFilter: []string{"share"}})
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if resp, ok := result.Response.(*kmsg.ListGroupsResponse); !ok || resp.ErrorCode != 0 || len(resp.Groups) != 0 {
 			t.Errorf("got %v, want an empty list", result)
 		}
@@ -181,8 +180,7 @@ func TestSplitResponseKeepsSizeLimit(t *testing.T) {
 		ask := kmsg.NewPtrOffsetFetchRequest()
 		ask.Version, ask.Groups = 8, slices.Repeat([]kmsg.OffsetFetchRequestGroup{{Group: "g"}}, 20_000)
 		a := s.Submit(ask)
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		groups := a.Response.(*kmsg.OffsetFetchResponse).Groups
 		if len(groups) != 20_000 || groups[10_000].ErrorCode != 0 || errorName(groups[19_999].ErrorCode) != "UNKNOWN_SERVER_ERROR" {
 			h.T.Errorf("%d groups", len(groups))

@@ -230,8 +230,7 @@ func negotiateVersions(conn net.Conn) (*kmsg.ApiVersionsResponse, error) {
 
 func exchangeVersions(conn net.Conn, req *kmsg.ApiVersionsRequest) (*kmsg.ApiVersionsResponse, error) {
 	resp, err := wire.RoundTrip(conn, "offset-sidecar", req, maxVersionsBytes)
-	var invalid *wire.InvalidFrameError
-	if errors.As(err, &invalid) {
+	if _, ok := errors.AsType[*wire.InvalidFrameError](err); ok {
 		return nil, fmt.Errorf("not a Kafka broker: %w", err)
 	}
 	if err != nil {

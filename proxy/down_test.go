@@ -176,7 +176,7 @@ func TestTopicsThatClientsUseKeepTheirPartitionsWhileUpstreamIsDown(t *testing.T
 	a, b, s := twoBrokers(t, config)
 	req := metadata()
 	topic := kmsg.NewMetadataRequestTopic()
-	topic.Topic = kmsg.StringPtr("orders")
+	topic.Topic = new("orders")
 	req.Topics = append(req.Topics, topic)
 	for _, down := range []bool{false, true} {
 		if down {

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 )
 
@@ -38,7 +38,7 @@ type activePeer struct {
 
 func (f *forwarder) init(p *Proxy) {
 	f.proxy = p
-	f.processID = uuid.New()
+	f.processID = uuid.NewV4()
 	f.stop = func() {}
 	f.active.Store(&activePeer{})
 }

@@ -30,7 +30,7 @@ func relayed() []kmsg.Request {
 	topic := kmsg.NewTxnOffsetCommitRequestTopic()
 	for i := range int32(20_000) {
 		p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
-		p.Partition, p.Metadata = i, kmsg.StringPtr("metadata of some length")
+		p.Partition, p.Metadata = i, new("metadata of some length")
 		topic.Partitions = append(topic.Partitions, p)
 	}
 	txn.Topics = append(txn.Topics, topic)
@@ -222,7 +222,7 @@ func TestOffsetFetchThatAnOverloadedPeerRefusesIsRetriable(t *testing.T) {
 
 func shareFetch(wait int32) *kmsg.ShareFetchRequest {
 	req := versioned(kmsg.NewPtrShareFetchRequest(), 2)
-	req.GroupID, req.MemberID, req.MaxWaitMillis = kmsg.StringPtr("g"), kmsg.StringPtr("m"), wait
+	req.GroupID, req.MemberID, req.MaxWaitMillis = new("g"), new("m"), wait
 	return req
 }
 

@@ -154,7 +154,7 @@ func TestPinnedRequestsGoOnlyToTheirBroker(t *testing.T) {
 		return req
 	}
 	transactional := kmsg.NewPtrInitProducerIDRequest()
-	transactional.TransactionalID = kmsg.StringPtr("tx")
+	transactional.TransactionalID = new("tx")
 	for _, c := range []struct {
 		what  string
 		req   kmsg.Request

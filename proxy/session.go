@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -43,7 +43,7 @@ func (s *session) init(p *Proxy, listenerNode int32, host string, wake func(), c
 	s.clientGone = clientGone
 	s.listenerNode = listenerNode
 	s.client.Host = host
-	s.client.Session = core.Session(uuid.New()).WithStart(p.started)
+	s.client.Session = core.Session(uuid.NewV4()).WithStart(p.started)
 }
 
 // submit queues a request and sends it if a coordinator is active. frame has no size prefix. The call frees the
@@ -156,8 +156,8 @@ func (s *session) sendLocally(batch []*call, client core.Client, term uint64) {
 // mu.
 func (s *session) failCallsForOtherCluster() (anyFailed bool) {
 	// The loop runs backward because failing a call removes it from pending.
-	for i := len(s.pending) - 1; i >= 0; i-- {
-		c := s.pending[i]
+	for _, c := range slices.Backward(s.pending) {
+
 		if !c.isInFlight() && c.clusterChanges != s.proxy.clusterChanges.Load() {
 			s.failRetriable(c)
 			anyFailed = true

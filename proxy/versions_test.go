@@ -325,13 +325,13 @@ func TestMisroutedConnectionsAreDetected(t *testing.T) {
 		code    int16
 	}{
 		{"a client that bootstraps", nil, -1, here, 0},
-		{"the right node", kmsg.StringPtr("here"), 2, here, 0},
-		{"another cluster", kmsg.StringPtr("there"), 2, here, 129},
-		{"another node", kmsg.StringPtr("here"), 3, here, 129},
+		{"the right node", new("here"), 2, here, 0},
+		{"another cluster", new("there"), 2, here, 129},
+		{"another node", new("here"), 3, here, 129},
 		{"a node without a cluster", nil, 2, here, 42},
-		{"a cluster without a node", kmsg.StringPtr("here"), -1, here, 42},
-		{"any node on the bootstrap listener", kmsg.StringPtr("here"), 3, versionInfo{clusterID: "here", nodeID: -1}, 0},
-		{"a cluster not yet known", kmsg.StringPtr("here"), 2, versionInfo{nodeID: 2}, 0},
+		{"a cluster without a node", new("here"), -1, here, 42},
+		{"any node on the bootstrap listener", new("here"), 3, versionInfo{clusterID: "here", nodeID: -1}, 0},
+		{"a cluster not yet known", new("here"), 2, versionInfo{nodeID: 2}, 0},
 	} {
 		req := kmsg.NewPtrApiVersionsRequest()
 		req.ClientSoftwareName, req.ClientSoftwareVersion, req.ClusterID, req.NodeID = "x", "1", c.cluster, c.node

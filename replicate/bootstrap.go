@@ -10,8 +10,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -237,7 +237,7 @@ func (b *bootstrapper) queryAll(ctx context.Context, others []gossip.Member) []q
 // findPeerWithState returns a reason to wait if any member has raft state or a cluster ID, and "" otherwise.
 func (b *bootstrapper) findPeerWithState(results []queryResult) string {
 	for _, r := range results {
-		if r.info != nil && (r.info.HasState || r.info.ClusterID != (uuid.UUID{})) {
+		if r.info != nil && (r.info.HasState || r.info.ClusterID != uuid.Nil()) {
 			return fmt.Sprintf("%s belongs to a cluster; waiting to be added to it", r.id)
 		}
 	}
@@ -364,7 +364,7 @@ func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 		return fmt.Sprintf("%s bootstrapped or joined a cluster but is unreachable; restart it or another member "+
 			"with its data directory. Only if every member's data is permanently lost, restart all sidecars with "+
 			"empty data directories", bootstrapNode)
-	case info.HasState || info.ClusterID != uuid.Nil:
+	case info.HasState || info.ClusterID != uuid.Nil():
 		return fmt.Sprintf("%s is bootstrapping or belongs to a cluster; waiting to be added to it", bootstrapNode)
 	}
 	b.mu.Lock()

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
@@ -140,7 +140,7 @@ func (n *bootstrapNet) ask(ctx context.Context, asker *bootstrapPeer, node strin
 	}
 	f := nodeInfo{HasState: state, Expect: i.expectedNodes}
 	if named {
-		f.ClusterID = uuid.Max
+		f.ClusterID = uuid.Max()
 	}
 	if !state {
 		f.Leader = i.endorsement(bootstrapNode)
@@ -384,7 +384,7 @@ func TestNoSecondBootstrapWhileFirstClusterIsKnown(t *testing.T) {
 	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a := n.start("a", expecting(1), func(i *bootstrapPeer) {
 			i.queryPeer = func(context.Context, string) (nodeInfo, error) {
-				return nodeInfo{ClusterID: uuid.New(), Expect: 1}, nil
+				return nodeInfo{ClusterID: uuid.NewV4(), Expect: 1}, nil
 			}
 		})
 		n.start("b", joining)
@@ -561,14 +561,12 @@ func TestForwarderIsNotReportedAsWaiting(t *testing.T) {
 		synctest.Wait()
 		b := n.start("b", joining, func(i *bootstrapPeer) { i.log = slog.New(slog.NewTextHandler(&log, nil)) })
 		n.meet(b, bootstrapNode, gossip.Alive)
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		if log.Len() > 0 || b.why != "" {
 			t.Errorf("wait reason is %q; log: %s", b.why, &log)
 		}
 		n.meet(b, bootstrapNode, gossip.Failed)
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		n.waits(b, "restart a with")
 		if !strings.Contains(log.String(), "has not joined a cluster") {
 			t.Errorf("logs %s", &log)

@@ -64,8 +64,7 @@ func newFakeElector(id raft.ServerID, voters ...raft.ServerID) *fakeElector {
 
 func (f *fakeElector) is(t *testing.T, dials int, campaigns ...time.Duration) {
 	t.Helper()
-	time.Sleep(time.Second)
-	synctest.Wait()
+	synctest.Sleep(time.Second)
 	if f.dials != dials || !slices.Equal(f.campaigns, campaigns) {
 		t.Fatalf("%d dials, campaigns at %v; want %d, %v", f.dials, f.campaigns, dials, campaigns)
 	}

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	metrics "github.com/hashicorp/go-metrics/compat"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
@@ -64,7 +64,7 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 		c := ClusterConfig{Name: "crowd", Gossip: "127.0.0.1:0", Join: []string{known}, RequestedRole: RoleClient, Machine: fmt.Sprint("machine-", i),
 			Revision: "5d8f7c9b64", Version: "v1.0.0"}
 		c.hooks.gossipTiming = &timing
-		g, err := gossip.Open(c.gossipConfig(uuid.NewString(), "127.0.0.1:1", slog.New(slog.DiscardHandler)))
+		g, err := gossip.Open(c.gossipConfig(uuid.NewV4().String(), "127.0.0.1:1", slog.New(slog.DiscardHandler)))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,8 +7,8 @@ import (
 	"net"
 	"slices"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
@@ -166,7 +166,7 @@ func (n *Node) Status() NodeStatus {
 	s.Term, s.Active, _ = n.Active()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.clusterID != (uuid.UUID{}) {
+	if m.clusterID != uuid.Nil() {
 		s.ClusterID = m.clusterID.String()
 	}
 	s.Role = m.roleLocked()

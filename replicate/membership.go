@@ -8,8 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
@@ -119,7 +119,7 @@ func (n *Node) openClustered(c ClusterConfig) error {
 	}
 	m.bootstrap = &bootstrapper{
 		node: string(n.id), hasSeeds: len(c.Join) > 0, expectedNodes: c.BootstrapExpect,
-		wasMember: m.clusterID != (uuid.UUID{}) || n.store.Quarantined(), removed: removed,
+		wasMember: m.clusterID != uuid.Nil() || n.store.Quarantined(), removed: removed,
 		members: m.gossip.Members, joinError: m.gossip.JoinError, membersChanged: m.gossip.Changed,
 		isJoinPending:  func() bool { return m.gossip.LastJoin().Outcome == JoinPending },
 		otherNamespace: func() string { return m.gossip.LastJoin().OtherNamespaceError() },
@@ -177,7 +177,7 @@ func (m *membership) loadClusterID(fresh bool) (removed bool, err error) {
 		}
 	}
 	if id != nil {
-		if m.clusterID, err = uuid.ParseBytes(id); err != nil {
+		if m.clusterID, err = uuid.Parse(string(id)); err != nil {
 			return false, fmt.Errorf("parse stored cluster ID: %w", err)
 		}
 	}
@@ -220,9 +220,9 @@ func (m *membership) adoptClusterID(id uuid.UUID) error {
 
 // adoptClusterIDLocked is like adoptClusterID, but the caller must hold raftMu.
 func (m *membership) adoptClusterIDLocked(id uuid.UUID) error {
-	if own := uuid.UUID(m.identity().ClusterID); id == own || id == (uuid.UUID{}) {
+	if own := uuid.UUID(m.identity().ClusterID); id == own || id == uuid.Nil() {
 		return nil
-	} else if own != (uuid.UUID{}) {
+	} else if own != uuid.Nil() {
 		return errOtherCluster
 	}
 	if err := m.node.store.Local().Put(clusterIDKey, []byte(id.String())); err != nil {
@@ -252,7 +252,7 @@ func (m *membership) initStore(agreed func() (why string)) (created bool, why st
 	if !m.node.store.HasReserve() { // do not announce a bootstrap that would fail
 		return false, "", store.ErrNoSpace
 	}
-	id := uuid.New()
+	id := uuid.NewV4()
 	m.setClusterID(id)
 	if why = agreed(); why == "" {
 		err = m.node.bootstrap(map[string][]byte{clusterIDKey: []byte(id.String())})
@@ -260,7 +260,7 @@ func (m *membership) initStore(agreed func() (why string)) (created bool, why st
 	created = why == "" && err == nil
 	m.created.Store(created)
 	if !created {
-		m.setClusterID(uuid.Nil)
+		m.setClusterID(uuid.Nil())
 	}
 	m.tagsChanged()
 	return created, why, err

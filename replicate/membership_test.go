@@ -20,8 +20,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
@@ -144,7 +144,7 @@ func TestNodeAdoptsOnlyOneClusterID(t *testing.T) {
 		f := newFleet(t, 1, nil)
 		f.put("key", "value")
 		m := f.all[0].n.membership
-		if err := m.adoptClusterID(uuid.New()); err == nil {
+		if err := m.adoptClusterID(uuid.NewV4()); err == nil {
 			t.Fatal("a connection accepted before our bootstrap was allowed to deliver another cluster's log")
 		}
 		if err := m.adoptClusterID(uuid.UUID(m.identity().ClusterID)); err != nil {
@@ -159,7 +159,7 @@ func TestAdoptedNodeDoesNotBootstrap(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		f := newFleet(t, 1, func(_ int, c *Config) { c.Cluster.Join = []string{"127.0.0.1:1"} })
 		m := f.all[0].n.membership
-		if err := m.adoptClusterID(uuid.New()); err != nil {
+		if err := m.adoptClusterID(uuid.NewV4()); err != nil {
 			t.Fatal(err)
 		}
 		if created, _, err := m.createCluster(noAgreementNeeded); created || err != nil {

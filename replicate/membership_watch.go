@@ -7,8 +7,8 @@ import (
 	"net"
 	"slices"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
@@ -186,7 +186,7 @@ func (m *membership) leaderGone(node string) bool {
 // verifyPeer returns an error unless node responds on its peer port and belongs to this cluster or to none yet.
 func (m *membership) verifyPeer(ctx context.Context, node string) error {
 	info, err := m.status.query(ctx, node)
-	if own := uuid.UUID(m.identity().ClusterID); err == nil && info.ClusterID != own && info.ClusterID != uuid.Nil {
+	if own := uuid.UUID(m.identity().ClusterID); err == nil && info.ClusterID != own && info.ClusterID != uuid.Nil() {
 		return errOtherCluster
 	}
 	return err
@@ -320,7 +320,7 @@ func (m *membership) tags() map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	tags := map[string]string{gossip.TagRole: m.roleLocked(), gossip.TagScope: m.scope}
-	if m.clusterID != (uuid.UUID{}) {
+	if m.clusterID != uuid.Nil() {
 		tags[gossip.TagClusterID] = m.clusterID.String()
 	}
 	tags[gossip.TagUpstream], tags[gossip.TagUpstreamHash] = upstreamTags(m.upstreamID)
@@ -364,7 +364,7 @@ func (m *membership) info(asker peer.Identity) nodeInfo {
 		info.ReachesUpstream = m.config.Upstream != nil && asker.Node == info.Leader && m.config.Upstream.CheckReachable()
 	} else if !info.HasState && m.bootstrap != nil {
 		bootstrapNode := ""
-		if asker.ClusterID != uuid.Nil {
+		if asker.ClusterID != uuid.Nil() {
 			bootstrapNode = asker.Node
 		}
 		info.Leader = m.bootstrap.endorsement(bootstrapNode)

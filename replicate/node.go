@@ -8,8 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -223,7 +223,7 @@ func (n *Node) LogID() [16]byte {
 	if m == nil {
 		return n.standaloneID
 	}
-	if id := m.identity().ClusterID; id != uuid.Nil {
+	if id := m.identity().ClusterID; id != uuid.Nil() {
 		return id
 	}
 	return m.status.activeCluster()

@@ -3,8 +3,8 @@ package replicate
 import (
 	"log/slog"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
@@ -27,7 +27,7 @@ type testPeer struct {
 func openTestPeer(t *testing.T, d *peertest.Directory, change func(*peer.Config, *peer.Identity)) *testPeer {
 	t.Helper()
 	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(syncbuf.Buffer)}
-	p.id = peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
+	p.id = peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewV4().String()}
 	p.config = peer.Config{
 		Bind: "127.0.0.1:0", Resolve: d.Resolve, Identity: func() peer.Identity { return p.id },
 		Metrics: p.metrics, Logger: slog.New(slog.NewTextHandler(p.log, nil)),

@@ -38,8 +38,7 @@ func TestIdleLeaderStaysLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := openHarness(t, testConfig(""))
 		h.active()
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		select {
 		case e := <-h.n.Events():
 			t.Fatalf("%+v", e)

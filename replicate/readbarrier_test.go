@@ -180,12 +180,10 @@ func TestPeriodicCheckFailsStuckReadBarrier(t *testing.T) {
 				f := newFakeBarriers("a", "b", "c")
 				f.checkScheduled = false
 				one := f.begin(t, 5)
-				time.Sleep(10 * barrierCheckInterval)
-				synctest.Wait()
+				synctest.Sleep(10 * barrierCheckInterval)
 				one.is()
 				lose(f)
-				time.Sleep(2 * barrierCheckInterval)
-				synctest.Wait()
+				synctest.Sleep(2 * barrierCheckInterval)
 				one.is(ErrNotLeader)
 				if f.checkScheduled {
 					t.Error("a timer is still armed")

@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
@@ -93,7 +93,7 @@ func RecoverWithNote(dir string, note, details []byte, agree func(Survivor) erro
 
 		lost, err := uuid.Parse(found.ClusterID)
 		if err != nil { // the replica never learned the cluster ID
-			lost = uuid.New()
+			lost = uuid.NewV4()
 		}
 		local := map[string][]byte{
 			clusterIDKey:       []byte(nextClusterID(lost).String()),
@@ -138,7 +138,7 @@ func inspectStore(dir string, s *store.Store) (Survivor, error) {
 		return found, err
 	}
 	found.ClusterID = string(id)
-	if id, err := uuid.ParseBytes(id); err == nil {
+	if id, err := uuid.Parse(string(id)); err == nil {
 		found.Epoch = uint64(recoveryCount(id))
 	}
 	if found.LastIndex, found.LastTerm, err = s.LastLog(); err != nil {

@@ -1,8 +1,8 @@
 package replicate
 
 import (
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
+	"uuid"
 )
 
 // A cluster is known upstream by its scope and its ID. Its members may be configured with different scopes, for example
@@ -58,7 +58,7 @@ func (n *Node) KnownClusterID() string {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.clusterID != uuid.Nil {
+	if m.clusterID != uuid.Nil() {
 		return m.clusterID.String()
 	}
 	return m.gossipedID

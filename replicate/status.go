@@ -10,8 +10,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 
@@ -164,7 +164,7 @@ func (s *statusService) followOwnCluster() {
 // setCluster switches to the cluster with the given ID, and forgets the previous cluster's active sidecar and
 // configuration. The caller holds mu.
 func (s *statusService) setCluster(id uuid.UUID) {
-	if id == s.clusterID || id == uuid.Nil {
+	if id == s.clusterID || id == uuid.Nil() {
 		return
 	}
 
@@ -181,7 +181,7 @@ func (s *statusService) setCluster(id uuid.UUID) {
 // mayFollow reports whether a node without a cluster ID accepts m. It changes clusters only for an active sidecar, and
 // never returns to a cluster that a recovery has superseded.
 func (s *statusService) mayFollow(from string, m message) bool {
-	if s.clusterID == uuid.Nil || m.clusterID == s.clusterID {
+	if s.clusterID == uuid.Nil() || m.clusterID == s.clusterID {
 		return true
 	}
 	if m.kind != msgActive {
@@ -497,12 +497,12 @@ func (s *statusService) handleMessage(ctx context.Context, remote peer.Identity,
 	own := uuid.UUID(s.port.Identity().ClusterID) // under mu, so that a late message cannot undo followOwnCluster
 	switch {
 	case ctx.Err() != nil: // no longer a voter
-	case own != uuid.Nil && m.clusterID != uuid.Nil && m.clusterID != own:
+	case own != uuid.Nil() && m.clusterID != uuid.Nil() && m.clusterID != own:
 		// Either side may have learned its cluster ID since the handshake. The next handshake will be rejected.
 		return errOtherCluster
 	case m.kind == msgNotActive:
 		s.updateActive(remote.Node, m)
-	case own == uuid.Nil && !s.mayFollow(remote.Node, m):
+	case own == uuid.Nil() && !s.mayFollow(remote.Node, m):
 		return errOtherCluster // the voter repeats its state on the next stream, when it may be accepted
 	case m.kind == msgConfiguration:
 		s.setCluster(m.clusterID)

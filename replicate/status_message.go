@@ -7,8 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
 

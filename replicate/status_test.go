@@ -13,8 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
@@ -82,8 +82,7 @@ func TestActivationIsPropagatedImmediately(t *testing.T) {
 			p.setVoters([]string{a.id.Node, b.id.Node})
 			p.wantActive(0, "")
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		startTime := time.Now()
 		_, _, changed := peers[4].active()
 		for term := uint64(1); term < 9; term += 2 {
@@ -190,7 +189,7 @@ func TestVoterWithNewAddressIsRedialedImmediately(t *testing.T) {
 		inStatusNet(t, func(t *testing.T, n *statusNet) {
 			f := n.open()
 			defer f.stop()
-			node := uuid.NewString()
+			node := uuid.NewV4().String()
 			if gone {
 				n.Set(node, "127.0.0.1:1")
 			} else {
@@ -205,8 +204,7 @@ func TestVoterWithNewAddressIsRedialedImmediately(t *testing.T) {
 				}()
 			}
 			f.setVoters([]string{node})
-			time.Sleep(2*time.Second + 345*time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(2*time.Second + 345*time.Millisecond)
 			startTime := time.Now()
 			a := n.open(func(_ *peer.Config, id *peer.Identity) { id.Node = node })
 			defer a.stop()
@@ -256,13 +254,11 @@ func TestSilentVoterIsRedialed(t *testing.T) {
 		v.Handle(peer.KindStatus, func(conn net.Conn, _ peer.Identity) { silent <- conn })
 		f.setVoters([]string{v.id.Node})
 		synctest.Wait()
-		time.Sleep(statusTimeout - time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(statusTimeout - time.Millisecond)
 		if len(silent) != 1 {
 			t.Errorf("dialled %d times", len(silent))
 		}
-		time.Sleep(time.Millisecond + backoffMin)
-		synctest.Wait()
+		synctest.Sleep(time.Millisecond + backoffMin)
 		if len(silent) != 2 {
 			t.Errorf("dialled %d times", len(silent))
 		}
@@ -336,7 +332,7 @@ func TestQueryReturnsNodeInfo(t *testing.T) {
 		if n := b.metrics.Value(tracing.PeerConnections); n != 0 {
 			t.Errorf("%d connections left", n)
 		}
-		if _, err := a.query(t.Context(), uuid.NewString()); err == nil {
+		if _, err := a.query(t.Context(), uuid.NewV4().String()); err == nil {
 			t.Error("an unknown node answered")
 		}
 		b.Handle(peer.KindStatus, func(conn net.Conn, _ peer.Identity) { _, _ = io.Copy(io.Discard, conn); _ = conn.Close() })
@@ -392,7 +388,7 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 		v := n.open(func(c *peer.Config, id *peer.Identity) {
 			c.Identity = func() peer.Identity {
 				now := *id
-				if now.ClusterID = uuid.Nil; adopted.Load() {
+				if now.ClusterID = uuid.Nil(); adopted.Load() {
 					now.ClusterID = clusterB
 				}
 				return now
@@ -413,7 +409,7 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 	})
 }
 
-// inCluster sets the cluster ID of a statusPeer. A sidecar that never had a replica has uuid.Nil.
+// inCluster sets the cluster ID of a statusPeer. A sidecar that never had a replica has uuid.Nil().
 func inCluster(cluster uuid.UUID) func(*peer.Config, *peer.Identity) {
 	return func(_ *peer.Config, id *peer.Identity) { id.ClusterID = cluster }
 }
@@ -437,7 +433,7 @@ func (p *statusPeer) wantLeader(leader *statusPeer, term uint64) {
 
 func TestForwarderFollowsAnotherClusterOnceItsOwnIsLost(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
-		old, next, f := n.open(), n.open(inCluster(clusterB)), n.open(inCluster(uuid.Nil))
+		old, next, f := n.open(), n.open(inCluster(clusterB)), n.open(inCluster(uuid.Nil()))
 		defer next.stop()
 		defer f.stop()
 		f.setVoters([]string{old.id.Node, next.id.Node})
@@ -453,7 +449,7 @@ func TestForwarderFollowsAnotherClusterOnceItsOwnIsLost(t *testing.T) {
 // Voters that were left behind by a recovery may still be active, or return.
 func TestForwarderPrefersRecoveredCluster(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
-		old, next, f := n.open(), n.open(inCluster(nextClusterID(clusterA))), n.open(inCluster(uuid.Nil))
+		old, next, f := n.open(), n.open(inCluster(nextClusterID(clusterA))), n.open(inCluster(uuid.Nil()))
 		for _, p := range []*statusPeer{old, next, f} {
 			defer p.stop()
 		}
@@ -477,7 +473,7 @@ func TestConfigurationOfLostClusterIsNotRelayed(t *testing.T) {
 		f := n.open(func(c *peer.Config, id *peer.Identity) {
 			c.Identity = func() peer.Identity {
 				now := *id
-				if now.ClusterID = uuid.Nil; adopted.Load() {
+				if now.ClusterID = uuid.Nil(); adopted.Load() {
 					now.ClusterID = clusterB
 				}
 				return now
@@ -503,7 +499,7 @@ func TestConfigurationOfLostClusterIsNotRelayed(t *testing.T) {
 
 // An invalid message closes the stream and has no effect.
 func TestInvalidMessageClosesStream(t *testing.T) {
-	other := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
+	other := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewV4().String()}
 	for name, say := range map[string][]byte{
 		"for another node": message{kind: msgActive, term: 9}.append(nil, other),
 		"too long":         {0, 1, 0, 1, 1},
@@ -539,12 +535,12 @@ func TestInvalidMessageClosesStream(t *testing.T) {
 
 // Unknown fields and trailing bytes come from later versions and are ignored.
 func TestStatusMessagesAreForwardCompatible(t *testing.T) {
-	own := peer.Identity{ClusterID: clusterA, Node: uuid.NewString()}
+	own := peer.Identity{ClusterID: clusterA, Node: uuid.NewV4().String()}
 	for _, m := range []message{
 		{kind: msgActive, clusterID: clusterA, term: 1 << 50, node: own.Node},
 		{kind: msgNotActive, clusterID: clusterA, term: 4},
 		{kind: msgHeartbeat, term: 5},
-		{kind: msgConfiguration, clusterID: clusterA, term: 6, index: 7, members: []string{own.Node, uuid.NewString()}},
+		{kind: msgConfiguration, clusterID: clusterA, term: 6, index: 7, members: []string{own.Node, uuid.NewV4().String()}},
 	} {
 		b := m.append(nil, own)
 		got, err := decodeMessage(append(b[4:], "more"...))
@@ -560,7 +556,7 @@ func TestStatusMessagesAreForwardCompatible(t *testing.T) {
 
 // Arbitrary bytes from a peer must either decode or return an error.
 func FuzzPeerBytes(f *testing.F) {
-	own := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
+	own := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewV4().String()}
 	f.Add(message{kind: msgActive, term: 3}.append(nil, own)[4:])
 	f.Add(message{kind: msgConfiguration, members: []string{own.Node}}.append(nil, own)[4:])
 	f.Add(message{kind: msgInfoResponse, info: &nodeInfo{Role: "voter"}}.append(nil, own)[4:])

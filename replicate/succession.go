@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
@@ -18,15 +18,17 @@ import (
 
 // nextClusterID returns a new ID for the successor of the cluster id.
 func nextClusterID(id uuid.UUID) uuid.UUID {
-	next := uuid.New()
+	next := uuid.NewV4()
 	copy(next[:6], id[:6])
 	binary.BigEndian.PutUint16(next[6:], 8<<12|min(recoveryCount(id)+1, 1<<12-1))
 	return next
 }
 
+func uuidVersion(id uuid.UUID) byte { return id[6] >> 4 }
+
 // recoveryCount returns the number of recoveries encoded in id.
 func recoveryCount(id uuid.UUID) uint16 {
-	if id.Version() != 8 {
+	if uuidVersion(id) != 8 {
 		return 0
 	}
 	return binary.BigEndian.Uint16(id[6:]) & (1<<12 - 1)
@@ -42,7 +44,7 @@ func Supersedes(id, other string) bool {
 		return false
 	}
 	sameOrigin := [6]byte(a[:6]) == [6]byte(b[:6])
-	return a.Version() == 8 && sameOrigin && recoveryCount(a) >= recoveryCount(b)
+	return uuidVersion(a) == 8 && sameOrigin && recoveryCount(a) >= recoveryCount(b)
 }
 
 // Descends is like Supersedes, but false for two independent recoveries of one cluster.
@@ -64,7 +66,7 @@ func (n *Node) HasActive() bool {
 // replica. It is for when no replica has survived. The new cluster's terms start above term, the last one that had an
 // active sidecar. If lostID is "", the new cluster supersedes none.
 func BootstrapSuccessor(dir, lostID string, term uint64) (err error) {
-	id := uuid.New()
+	id := uuid.NewV4()
 	if lostID != "" {
 		if id, err = uuid.Parse(lostID); err != nil {
 			return fmt.Errorf("parse ID of the lost cluster: %w", err)

@@ -4,14 +4,14 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 func TestSuccessorClusterIsRecognizedByID(t *testing.T) {
-	first := uuid.New()
+	first := uuid.NewV4()
 	second := nextClusterID(first)
 	third, rival := nextClusterID(second), nextClusterID(second)
 	for name, c := range map[string]struct {
@@ -21,7 +21,7 @@ func TestSuccessorClusterIsRecognizedByID(t *testing.T) {
 		"its follower": {second, first, true}, "a later one": {third, first, true}, "the next but one": {third, second, true},
 		"the one before": {first, second, false}, "itself": {second, second, false}, "the first itself": {first, first, false},
 		"a rival recovery": {rival, third, true}, "and the other way": {third, rival, true},
-		"an unrelated cluster": {nextClusterID(uuid.New()), first, false}, "a new one": {uuid.New(), first, false},
+		"an unrelated cluster": {nextClusterID(uuid.NewV4()), first, false}, "a new one": {uuid.NewV4(), first, false},
 	} {
 		if got := Supersedes(c.id.String(), c.other.String()); got != c.want {
 			t.Errorf("%s: %v", name, got)

@@ -18,7 +18,7 @@ func (e environment) ignore(name, value, want string) {
 
 // choices returns the elements of a comma-separated variable that are in known, and logs the others.
 func (e environment) choices(name string, known ...string) (all []string) {
-	for _, value := range strings.Split(strings.ToLower(getenv(name)), ",") {
+	for value := range strings.SplitSeq(strings.ToLower(getenv(name)), ",") {
 		if value = strings.TrimSpace(value); slices.Contains(known, value) {
 			all = append(all, value)
 		} else if value != "" {

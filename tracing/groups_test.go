@@ -147,7 +147,7 @@ kafka_consumergroup_poll_time_ms{cluster_name="prod"} 12`,
 
 // lines returns the sample lines of text.
 func lines(text string) (all []string) {
-	for _, line := range strings.Split(strings.TrimSpace(text), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(text), "\n") {
 		if !strings.HasPrefix(line, "#") {
 			all = append(all, line)
 		}

@@ -128,7 +128,7 @@ func (c *collector) setGRPCEndpoint(endpoint string) bool {
 
 // checkHeaders returns an error for invalid headers. The SDK would export without them.
 func checkHeaders(variable func(suffix string) string) error {
-	for _, h := range strings.Split(getenv(variable("HEADERS")), ",") {
+	for h := range strings.SplitSeq(getenv(variable("HEADERS")), ",") {
 		_, value, found := strings.Cut(h, "=")
 		if _, err := url.PathUnescape(value); strings.TrimSpace(h) != "" && (!found || err != nil) {
 			return fmt.Errorf("%s must be NAME=VALUE[,…]", variable("HEADERS"))

@@ -136,7 +136,7 @@ func TestSecretsAreNotLogged(t *testing.T) {
 	} {
 		t.Run(env, func(t *testing.T) {
 			t.Setenv("OTEL_METRICS_EXPORTER", "otlp")
-			for _, v := range strings.Fields("ENDPOINT=" + server.URL + " " + env) {
+			for v := range strings.FieldsSeq("ENDPOINT=" + server.URL + " " + env) {
 				name, value, _ := strings.Cut(v, "=")
 				t.Setenv("OTEL_EXPORTER_OTLP_"+name, value)
 			}

@@ -82,8 +82,7 @@ func runPush(t *testing.T, test func(*testing.T, *pushTest), env ...string) {
 
 // next waits a minute and returns the messages accepted since the last call.
 func (p *pushTest) next() (messages []*metricspb.ResourceMetrics) {
-	time.Sleep(time.Minute)
-	synctest.Wait()
+	synctest.Sleep(time.Minute)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	messages, p.accepted = p.accepted, nil

@@ -114,8 +114,7 @@ func TestBusyCollectorDelaysOnlyItsOwnSpans(t *testing.T) {
 		defer tracer.Close()
 
 		tracer.StartRoot(SpanRebalance, time.Time{}, true).End()
-		time.Sleep(6 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(6 * time.Second)
 		if len(console.spans) != 1 {
 			t.Error("the span has not reached the console")
 		}

@@ -138,7 +138,7 @@ func TestEnvironmentConfiguresTracing(t *testing.T) {
 		"OTEL_TRACES_EXPORTER=otlp OTEL_SPAN_LINK_COUNT_LIMIT=few":                                local,
 	} {
 		t.Run(env, func(t *testing.T) {
-			for _, v := range strings.Fields(env) {
+			for v := range strings.FieldsSeq(env) {
 				name, value, _ := strings.Cut(v, "=")
 				t.Setenv(name, value)
 			}

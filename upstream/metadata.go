@@ -426,7 +426,7 @@ func (c *Client) fetchTopicBatch(ctx context.Context, names []string, ids [][16]
 	req := kmsg.NewPtrMetadataRequest()
 	for _, name := range names {
 		t := kmsg.NewMetadataRequestTopic()
-		t.Topic = kmsg.StringPtr(name)
+		t.Topic = new(name)
 		req.Topics = append(req.Topics, t)
 	}
 	// Kafka does not allow names and ids in the same request (KafkaApis.handleTopicMetadataRequest).

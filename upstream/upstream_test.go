@@ -603,7 +603,7 @@ func TestTopicErrorKeepsCachedMetadata(t *testing.T) {
 			b.Host, b.Port = "127.0.0.1", 9092
 			resp.Brokers = append(resp.Brokers, b)
 			topic := kmsg.NewMetadataResponseTopic()
-			topic.Topic, topic.ErrorCode = kmsg.StringPtr("orders"), kerr.UnknownServerError.Code
+			topic.Topic, topic.ErrorCode = new("orders"), kerr.UnknownServerError.Code
 			resp.Topics = append(resp.Topics, topic)
 			return resp, nil, true
 		})

@@ -102,7 +102,7 @@ func TestHeaderOf(t *testing.T) {
 
 func TestProduceAcksAreReadFromAPrefix(t *testing.T) {
 	long := string(make([]byte, 300))
-	for _, transactional := range []*string{nil, new(string), kmsg.StringPtr("tx"), &long} {
+	for _, transactional := range []*string{nil, new(string), new("tx"), &long} {
 		for _, acks := range []int16{0, 1, -1} {
 			for version := int16(0); version <= 13; version++ {
 				req := kmsg.NewPtrProduceRequest()
@@ -464,7 +464,7 @@ func TestWaitsAreReadFromAPrefix(t *testing.T) {
 		}
 	}
 	req := kmsg.NewPtrShareFetchRequest()
-	req.Version, req.GroupID, req.MemberID, req.MaxWaitMillis = 1, kmsg.StringPtr("g"), kmsg.StringPtr("m"), 500
+	req.Version, req.GroupID, req.MemberID, req.MaxWaitMillis = 1, new("g"), new("m"), 500
 	if wait, err := wire.ShareFetchWait(1, req.AppendTo(nil)); err != nil || wait != 500 {
 		t.Errorf("ShareFetch: %d, %v", wait, err)
 	}

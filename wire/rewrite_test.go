@@ -33,7 +33,7 @@ func upstreamAddrs(endpoints []wire.Endpoint) wire.Advertise {
 // hosts are upstream host names of different lengths. The last needs a two-byte varint.
 var hosts = []string{"broker-1.example.org", "10.0.0.2", strings.Repeat("long.", 50) + "example.org"}
 
-var rack = kmsg.StringPtr("rack-a")
+var rack = new("rack-a")
 
 // unknownTags returns tags that no schema defines.
 func unknownTags() (tags kmsg.Tags) {
@@ -48,7 +48,7 @@ func sampleResponses(key int16) []kmsg.Response {
 		return produceResponses()
 	case 3:
 		full := kmsg.NewPtrMetadataResponse()
-		full.ClusterID, full.UnknownTags = kmsg.StringPtr("cluster"), unknownTags()
+		full.ClusterID, full.UnknownTags = new("cluster"), unknownTags()
 		for i, host := range hosts {
 			b := kmsg.NewMetadataResponseBroker()
 			b.NodeID, b.Host, b.Port = int32(i), host, 9092
@@ -58,13 +58,13 @@ func sampleResponses(key int16) []kmsg.Response {
 			full.Brokers = append(full.Brokers, b)
 		}
 		t := kmsg.NewMetadataResponseTopic()
-		t.Topic = kmsg.StringPtr("topic")
+		t.Topic = new("topic")
 		t.Partitions = append(t.Partitions, kmsg.NewMetadataResponseTopicPartition())
 		full.Topics = append(full.Topics, t)
 		return []kmsg.Response{full, kmsg.NewPtrMetadataResponse()}
 	case 10:
 		full := kmsg.NewPtrFindCoordinatorResponse()
-		full.NodeID, full.Host, full.Port, full.ErrorMessage = 1, hosts[2], 9092, kmsg.StringPtr("NONE")
+		full.NodeID, full.Host, full.Port, full.ErrorMessage = 1, hosts[2], 9092, new("NONE")
 		for i, host := range append(hosts[:3:3], "") {
 			c := kmsg.NewFindCoordinatorResponseCoordinator()
 			c.Key, c.NodeID, c.Host, c.Port = "key", int32(i), host, 9092
@@ -92,12 +92,12 @@ func sampleResponses(key int16) []kmsg.Response {
 		return shareFetchResponses()
 	case 79:
 		full := kmsg.NewPtrShareAcknowledgeResponse()
-		full.ErrorMessage, full.UnknownTags = kmsg.StringPtr("some failed"), unknownTags()
+		full.ErrorMessage, full.UnknownTags = new("some failed"), unknownTags()
 		for i, host := range hosts {
 			t := kmsg.NewShareAcknowledgeResponseTopic()
 			t.TopicID = [16]byte{1, byte(i)}
 			p := kmsg.NewShareAcknowledgeResponseTopicPartition()
-			p.ErrorCode, p.ErrorMessage, p.CurrentLeader.LeaderID, p.CurrentLeader.UnknownTags = 6, kmsg.StringPtr("moved"), int32(i), unknownTags()
+			p.ErrorCode, p.ErrorMessage, p.CurrentLeader.LeaderID, p.CurrentLeader.UnknownTags = 6, new("moved"), int32(i), unknownTags()
 			t.Partitions = append(t.Partitions, p, kmsg.NewShareAcknowledgeResponseTopicPartition())
 			full.Topics = append(full.Topics, t)
 			b := kmsg.NewShareAcknowledgeResponseNodeEndpoint()
@@ -116,9 +116,9 @@ func shareFetchResponses() []kmsg.Response {
 		t := kmsg.NewShareFetchResponseTopic()
 		t.TopicID = [16]byte{1, byte(i)}
 		moved, p := kmsg.NewShareFetchResponseTopicPartition(), kmsg.NewShareFetchResponseTopicPartition()
-		moved.ErrorCode, moved.ErrorMessage, moved.CurrentLeader.LeaderID, moved.UnknownTags = 6, kmsg.StringPtr("moved"), int32(i), unknownTags()
+		moved.ErrorCode, moved.ErrorMessage, moved.CurrentLeader.LeaderID, moved.UnknownTags = 6, new("moved"), int32(i), unknownTags()
 		moved.Records = []byte{}
-		p.AcknowledgeErrorMessage, p.Records = kmsg.StringPtr("late"), bytes.Repeat([]byte{1, 0}, 200)
+		p.AcknowledgeErrorMessage, p.Records = new("late"), bytes.Repeat([]byte{1, 0}, 200)
 		p.AcquiredRecords = append(
 			p.AcquiredRecords,
 			kmsg.NewShareFetchResponseTopicPartitionAcquiredRecord(),
@@ -144,7 +144,7 @@ func produceResponses() []kmsg.Response {
 		t := kmsg.NewProduceResponseTopic()
 		t.Topic, t.TopicID = "topic", [16]byte{1, byte(i)}
 		p := kmsg.NewProduceResponseTopicPartition()
-		p.ErrorCode, p.ErrorMessage, p.UnknownTags = 6, kmsg.StringPtr("moved"), unknownTags()
+		p.ErrorCode, p.ErrorMessage, p.UnknownTags = 6, new("moved"), unknownTags()
 		p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch = int32(i), 9
 		p.ErrorRecords = append(p.ErrorRecords, kmsg.NewProduceResponseTopicPartitionErrorRecord())
 		t.Partitions = append(t.Partitions, p, kmsg.NewProduceResponseTopicPartition())

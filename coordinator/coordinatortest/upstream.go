@@ -12,8 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
@@ -181,7 +181,7 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 		return api.ErrorResponse(req, u.ErrorFor(req)), nil
 	}
 	response, err := u.step(ctx, group.Input{
-		Request: req, NewID: uuid.NewString(), Client: group.Client{ID: api.ClientIDOf(ctx)},
+		Request: req, NewID: uuid.NewV4().String(), Client: group.Client{ID: api.ClientIDOf(ctx)},
 	})
 	if j, ok := response.(*kmsg.JoinGroupResponse); ok && u.ListsMembersToLeader && len(j.Members) == 0 {
 		j.LeaderID = j.MemberID
@@ -607,7 +607,7 @@ func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request
 		_, _ = u.step(ctx, group.Input{Request: req})
 		return nil, ErrDown
 	}
-	in := group.Input{Request: req, NewID: uuid.NewString(), Client: group.Client{ID: client, Host: "/10.0.0.1"}}
+	in := group.Input{Request: req, NewID: uuid.NewV4().String(), Client: group.Client{ID: client, Host: "/10.0.0.1"}}
 	if f, ok := req.(*kmsg.OffsetFetchRequest); ok && f.Version >= 8 {
 		return u.fetchGroup(ctx, in, f)
 	}

@@ -86,7 +86,7 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 	case "settings":
 		s.cfg = s.config(d)
 	case "step":
-		for _, line := range strings.Split(d.Input, "\n") {
+		for line := range strings.SplitSeq(d.Input, "\n") {
 			took(s.line(strings.TrimSpace(line)))
 			s.checkParked()
 		}
@@ -608,7 +608,7 @@ func (a arguments) fetch(version int) kmsg.Request {
 }
 
 func partitionsOf(t testing.TB, text string) (list []int32) {
-	for _, p := range strings.Split(text, "+") {
+	for p := range strings.SplitSeq(text, "+") {
 		if n, err := strconv.Atoi(p); err == nil {
 			list = append(list, int32(n))
 		} else if p != "" {

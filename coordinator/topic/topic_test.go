@@ -266,8 +266,7 @@ func TestReadersAtHeadNeverReadStore(t *testing.T) {
 		if n := s.reads.Load(); n > 0 {
 			t.Errorf("the store was read %d times", n)
 		}
-		time.Sleep(2 * followIdleTimeout)
-		synctest.Wait()
+		synctest.Sleep(2 * followIdleTimeout)
 		if s.follower != nil || s.head.bytes > 0 {
 			t.Error("the log is still followed without readers")
 		}

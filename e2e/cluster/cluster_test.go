@@ -103,7 +103,7 @@ func guideCommands(t *testing.T, k *lab.Kafka) (env []string, commands [][]strin
 	})
 	section = strings.ReplaceAll(section, "kafka:9092", k.Addrs())
 	section = strings.ReplaceAll(section, "\\\n", " ")
-	for _, line := range strings.Split(section, "\n") {
+	for line := range strings.SplitSeq(section, "\n") {
 		line, indented := strings.CutPrefix(line, "    ")
 		if rest, ok := strings.CutPrefix(line, "export "); ok && indented {
 			env = append(env, strings.Fields(rest)...)

@@ -67,7 +67,7 @@ func (g *generationLog) assigned(generation int32, member string, partitions str
 	if g.owned[generation] == nil {
 		g.owned[generation] = map[string]string{}
 	}
-	for _, p := range strings.Fields(partitions) {
+	for p := range strings.FieldsSeq(partitions) {
 		owner, known := g.owned[generation][p]
 		g.violationIf(known && owner != member, "in generation %d partition %s is owned by %s and %s",
 			generation, p, owner, member)

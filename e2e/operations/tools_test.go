@@ -31,7 +31,7 @@ func checkKafkaTools(t *testing.T, addr string) {
 	t.Helper()
 	hasLine := func(out string, words ...string) {
 		t.Helper()
-		for _, line := range strings.Split(out, "\n") {
+		for line := range strings.SplitSeq(out, "\n") {
 			found := true
 			for _, w := range words {
 				found = found && strings.Contains(line, w)

@@ -46,7 +46,7 @@ func TestClientMetricsReachTheBroker(t *testing.T) {
 	resource.ResourceType, resource.ResourceName = 16, "everything" // client metrics
 	for name, value := range map[string]string{"metrics": "*", "interval.ms": "500"} {
 		resource.Configs = append(resource.Configs,
-			kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: kmsg.StringPtr(value)})
+			kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: new(value)})
 	}
 	subscribe.Resources = append(subscribe.Resources, resource)
 	altered, err := subscribe.RequestWith(rig.Context(t), rig.NewClient(t, k.Addrs()))

@@ -2,6 +2,7 @@ package acl
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"time"
 	"unicode/utf8"
@@ -111,9 +112,7 @@ func (c *Check) Record(results Results) {
 	if c.results == nil {
 		c.results = Results{}
 	}
-	for p, allowed := range results {
-		c.results[p] = allowed
-	}
+	maps.Copy(c.results, results)
 }
 
 // Permission checks a single permission.

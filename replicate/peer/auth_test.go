@@ -15,8 +15,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/tlstest"
@@ -233,7 +233,7 @@ func TestSecurityErrorsNameFlags(t *testing.T) {
 		}
 	}
 	c := Config{Bind: "127.0.0.1:0", Security: ca.issue(t.TempDir(), nil, "orders")}
-	c.Identity = func() Identity { return Identity{Cluster: "orders", Node: uuid.NewString()} }
+	c.Identity = func() Identity { return Identity{Cluster: "orders", Node: uuid.NewV4().String()} }
 	if _, err := Open(c); err == nil || !strings.Contains(err.Error(), "--peer-cert") || !strings.Contains(err.Error(), "node.orders") {
 		t.Errorf("%v", err)
 	}
@@ -320,7 +320,7 @@ func TestHelloResponseMustProveJoinToken(t *testing.T) {
 		defer listener.Close()
 		d := &peertest.Directory{}
 		p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
-		node := uuid.New()
+		node := uuid.NewV4()
 		d.Set(node.String(), listener.Addr().String())
 		impostor := make(chan error, 1)
 		go func() {
@@ -438,7 +438,7 @@ func TestProbeOfClosedPortNeedsNoHandshake(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node := uuid.NewString()
+	node := uuid.NewV4().String()
 	d.Set(node, listener.Addr().String())
 	_ = listener.Close()
 	if !p.IsDown(node) {

@@ -5,8 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 // Every peer connection starts with a hello and its response. See docs/internals/formats.md#handshake.
@@ -194,7 +193,7 @@ func (h hello) check(own Identity) (helloCode, string) {
 	case h.from.ClusterID != own.ClusterID && h.from.ClusterID != [16]byte{} && own.ClusterID != [16]byte{}:
 		return codeOtherClusterID, "two clusters with the same name were bootstrapped separately; " +
 			"stop the sidecars of one, empty their data directories and let them join the other"
-	case h.to != uuid.Nil && h.to.String() != own.Node:
+	case h.to != uuid.Nil() && h.to.String() != own.Node:
 		return codeOtherNode, "a different node now has this address"
 	}
 	return codeAccepted, ""

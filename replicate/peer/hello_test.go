@@ -3,15 +3,14 @@ package peer
 import (
 	"bytes"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 // Arbitrary bytes from a peer must either decode or return an error.
 func FuzzHello(f *testing.F) {
-	own := Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
+	own := Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewV4().String()}
 	h, _ := hello{kind: KindRaft, version: 1, from: own}.encode()
-	a, _ := helloResponse{version: 1, node: uuid.New(), message: "no"}.encode()
+	a, _ := helloResponse{version: 1, node: uuid.NewV4(), message: "no"}.encode()
 	f.Add(h[6:])
 	f.Add(a[2:])
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -43,7 +43,7 @@ var clusterA, clusterB = uuid.MustParse("aaaaaaaa-0000-4000-8000-000000000000"),
 func openTestPeer(t *testing.T, d *peertest.Directory, change func(*Config, *Identity)) *testPeer {
 	t.Helper()
 	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(syncbuf.Buffer), accepted: make(chan acceptedConn, 16)}
-	p.id = Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
+	p.id = Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewV4().String()}
 	c := Config{Bind: "127.0.0.1:0", Net: memnet.Net(t), Resolve: d.Resolve, Metrics: p.metrics, Logger: slog.New(slog.NewTextHandler(p.log, nil))}
 	c.Handlers = map[Kind]Handler{
 		KindForward: func(conn net.Conn, from Identity) { p.accepted <- acceptedConn{conn, from} },
@@ -137,7 +137,7 @@ func TestPeersConnect(t *testing.T) {
 func TestJoiningPeerLearnsClusterID(t *testing.T) {
 	d := &peertest.Directory{}
 	member := openTestPeer(t, d, nil)
-	joiner := openTestPeer(t, d, func(_ *Config, id *Identity) { id.ClusterID = uuid.Nil })
+	joiner := openTestPeer(t, d, func(_ *Config, id *Identity) { id.ClusterID = uuid.Nil() })
 	conn, who, err := joiner.Dial(context.Background(), member.id.Node, KindForward)
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +146,7 @@ func TestJoiningPeerLearnsClusterID(t *testing.T) {
 	if who.ClusterID != clusterA {
 		t.Errorf("got cluster ID %x", who.ClusterID)
 	}
-	if from := member.nextConn().from; from.ClusterID != uuid.Nil {
+	if from := member.nextConn().from; from.ClusterID != uuid.Nil() {
 		t.Errorf("the joining peer sent cluster ID %x", from.ClusterID)
 	}
 	back, who, err := member.Dial(context.Background(), joiner.id.Node, KindForward)
@@ -154,7 +154,7 @@ func TestJoiningPeerLearnsClusterID(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer back.Close()
-	if from := joiner.nextConn().from; from.ClusterID != clusterA || who.ClusterID != uuid.Nil {
+	if from := joiner.nextConn().from; from.ClusterID != clusterA || who.ClusterID != uuid.Nil() {
 		t.Errorf("from %x to %x", from.ClusterID, who.ClusterID)
 	}
 }
@@ -218,7 +218,7 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 func TestDialDetectsDifferentNodeAtAddress(t *testing.T) {
 	d := &peertest.Directory{}
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
-	old := uuid.NewString()
+	old := uuid.NewV4().String()
 	d.Set(old, b.Addr().String())
 	if _, _, err := a.Dial(context.Background(), old, KindForward); !errors.Is(err, errOtherNode) {
 		t.Errorf("%v", err)
@@ -278,7 +278,7 @@ func TestInvalidHelloGetsNoResponse(t *testing.T) {
 // Bytes after the known fields come from a later version. Version 0 is invalid.
 func TestPeersNegotiateProtocolVersion(t *testing.T) {
 	p := openTestPeer(t, &peertest.Directory{}, nil)
-	from := Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
+	from := Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewV4().String()}
 	for _, test := range []struct {
 		version uint8
 		code    helloCode
@@ -299,12 +299,12 @@ func TestPeersNegotiateProtocolVersion(t *testing.T) {
 // The response to another cluster reveals neither our name nor our IDs.
 func TestAnotherClusterLearnsNoIDs(t *testing.T) {
 	p := openTestPeer(t, &peertest.Directory{}, nil)
-	b, err := hello{kind: kindProbe, version: 1, from: Identity{Cluster: "payments", Node: uuid.NewString()}}.encode()
+	b, err := hello{kind: kindProbe, version: 1, from: Identity{Cluster: "payments", Node: uuid.NewV4().String()}}.encode()
 	if err != nil {
 		t.Fatal(err)
 	}
 	a, err := decodeHelloResponse(sendRaw(t, p, b)[2:])
-	if err != nil || a.code != codeOtherCluster || a.node != uuid.Nil || a.clusterID != uuid.Nil {
+	if err != nil || a.code != codeOtherCluster || a.node != uuid.Nil() || a.clusterID != uuid.Nil() {
 		t.Errorf("%+v, %v", a, err)
 	}
 }
@@ -323,10 +323,10 @@ func TestProbeDetectsStoppedNode(t *testing.T) {
 	if !a.IsDown(b.id.Node) {
 		t.Error("a stopped node is not reported as down")
 	}
-	if a.IsDown(uuid.NewString()) {
+	if a.IsDown(uuid.NewV4().String()) {
 		t.Error("an unknown node is reported as down")
 	}
-	if _, _, err := a.Dial(context.Background(), uuid.NewString(), KindRaft); !errors.Is(err, ErrUnknownNode) {
+	if _, _, err := a.Dial(context.Background(), uuid.NewV4().String(), KindRaft); !errors.Is(err, ErrUnknownNode) {
 		t.Errorf("%v", err)
 	}
 }
@@ -374,7 +374,7 @@ func TestHandshakeTimesOut(t *testing.T) {
 				held <- conn
 			}
 		}()
-		other := uuid.NewString()
+		other := uuid.NewV4().String()
 		d.Set(other, "127.0.0.1:7948")
 		startTime := time.Now()
 		if _, _, err := p.Dial(t.Context(), other, KindRaft); err == nil || time.Since(startTime) != helloTimeout {

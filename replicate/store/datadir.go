@@ -258,8 +258,7 @@ func (s *Store) checkDatabase() error {
 		return nil
 	}
 	err := badgerdb.Verify(s.dir.databasePath(), s.dir.watermark.version, s.dir.watermark.manifest, s.log)
-	var fileErr *badgerdb.DamagedFileError
-	if errors.As(err, &fileErr) {
+	if fileErr, ok := errors.AsType[*badgerdb.DamagedFileError](err); ok {
 		damaged := &DamagedError{Dir: s.opt.Dir,
 			Reason: "file " + filepath.Join(databaseName, fileErr.File) + " " + fileErr.Problem}
 		switch {

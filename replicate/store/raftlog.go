@@ -461,8 +461,7 @@ func (l *RaftLog) load() error {
 		return nil
 	})
 	if err != nil {
-		var damaged *DamagedError
-		if !errors.As(err, &damaged) {
+		if _, ok := errors.AsType[*DamagedError](err); !ok {
 			return fmt.Errorf("read raft log: %w", err)
 		}
 		return err

@@ -264,8 +264,7 @@ func TestWatermarkIsUpdatedWithinOneSecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := openTest(t, dir)
 		r.mustStore(entries(1, 1, 42, 10))
-		time.Sleep(maintenanceInterval)
-		synctest.Wait()
+		synctest.Sleep(maintenanceInterval)
 		w, err := openWatermark(filepath.Join(dir, watermarkName))
 		if err != nil || w.index != 42 {
 			t.Fatal(w, err)

@@ -151,7 +151,7 @@ var snapshotRanges = []byte{rangeLog, rangeLatest}
 // next calls each for every pair of the next frame. It returns the size of the frame's content, or 0 at the end.
 func (p *frameIterator) next(each func(*badger.Item) error) (int, error) {
 	size := 0
-	for count := 0; count < maxFramePairs; count++ {
+	for range maxFramePairs {
 		for p.it == nil || !p.it.Valid() {
 			p.close()
 			if p.rangeIndex == len(snapshotRanges) {

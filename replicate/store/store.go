@@ -7,9 +7,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
 	badger "github.com/dgraph-io/badger/v4"
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
@@ -191,7 +191,7 @@ func (s *Store) load() error {
 		return err
 	}
 	if id == nil {
-		id = []byte(uuid.NewString())
+		id = []byte(uuid.NewV4().String())
 		if err := s.local.Put(nodeIDKey, id); err != nil {
 			return fmt.Errorf("write node ID: %w", err)
 		}

@@ -52,8 +52,7 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 // wrapOpenError adds the responsible flag to an error from replicate.Open. Errors about --gossip and --peer already
 // name theirs.
 func (s *Sidecar) wrapOpenError(err error) error {
-	var port *replicate.PortError
-	if errors.As(err, &port) {
+	if port, ok := errors.AsType[*replicate.PortError](err); ok {
 		if errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EADDRNOTAVAIL) {
 			return settings.BindError(port.Flag, port.Addr, err)
 		}

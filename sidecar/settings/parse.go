@@ -108,7 +108,7 @@ func ParseHostPorts(to *[]string, v string) error {
 	if v == "" {
 		return nil
 	}
-	for _, addr := range strings.Split(v, ",") {
+	for addr := range strings.SplitSeq(v, ",") {
 		addr = strings.TrimSpace(addr)
 		if addr == "" {
 			return fmt.Errorf("has an extra comma: write HOST:PORT or HOST:PORT,HOST:PORT")
@@ -149,7 +149,7 @@ func parseOffsetModes(to *ownership.Modes, v string) error {
 	}
 	*to = ownership.Modes{Other: ownership.MirrorOffsets}
 	hasDefault := false
-	for _, rule := range strings.Split(v, ",") {
+	for rule := range strings.SplitSeq(v, ",") {
 		rule = strings.TrimSpace(rule)
 		at := strings.LastIndex(rule, "=")
 		mode, known := modes[rule[at+1:]]
@@ -191,7 +191,7 @@ func parseMetricFamilies(to *[]string, v string) error {
 	if v == "none" || isOff(v) {
 		return nil
 	}
-	for _, name := range strings.Split(v, ",") {
+	for name := range strings.SplitSeq(v, ",") {
 		name = strings.TrimSpace(name)
 		if !slices.Contains(tracing.Families, name) {
 			return fmt.Errorf("%q is not one of %s or none", name, strings.Join(tracing.Families, ", "))
@@ -204,7 +204,7 @@ func parseMetricFamilies(to *[]string, v string) error {
 // parseJoinAddrs is like ParseHostPorts, but the port defaults to the gossip port.
 func parseJoinAddrs(to *[]string, v string) error {
 	var all []string
-	for _, addr := range strings.Split(v, ",") {
+	for addr := range strings.SplitSeq(v, ",") {
 		addr = strings.TrimSpace(addr)
 		bare := strings.TrimSuffix(strings.TrimPrefix(addr, "["), "]")
 		isBareIP := net.ParseIP(bare) != nil

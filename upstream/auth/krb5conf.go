@@ -98,7 +98,7 @@ func (k *krb5Conf) read(c *clientConfig, path string, depth int) error {
 			key = strings.ToLower(key)
 			k.domains[key] = cmp.Or(k.domains[key], value)
 		case section == "realms" && len(blocks) == 1 && key == "kdc":
-			for _, addr := range strings.Fields(value) {
+			for addr := range strings.FieldsSeq(value) {
 				if _, _, err := net.SplitHostPort(addr); err != nil {
 					addr = net.JoinHostPort(strings.Trim(addr, "[]"), "88")
 				}

@@ -114,8 +114,8 @@ func (c *Invocation) conclude(isDryRun bool, err error) Outcome {
 func fillEmptyLists(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Struct:
-		for i := range v.NumField() {
-			fillEmptyLists(v.Field(i))
+		for _, field := range v.Fields() {
+			fillEmptyLists(field)
 		}
 	case reflect.Slice:
 		if v.IsNil() && v.CanSet() {

@@ -82,8 +82,7 @@ func TestLastSeekSurvivesManyPausesAndADeploy(t *testing.T) {
 		run := func(action group.Action, targets ...group.Target) {
 			cmd := &group.Command{ID: fmt.Sprint(time.Now().Unix()), Action: action, Targets: targets}
 			session.Submit(command.ControlRequest("g", cmd, false))
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 		}
 		var targets []group.Target
 		for index := range int32(partitions) {

@@ -136,8 +136,7 @@ func TestHiddenTopicIsImportedLater(t *testing.T) {
 // fetchWithError returns the offset and the error of the first partition in the response to req.
 func (w *sidecar) fetchWithError(req kmsg.Request) string {
 	call := w.Session(100).Submit(req)
-	time.Sleep(1500 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(1500 * time.Millisecond)
 	p := call.Response.(*kmsg.OffsetFetchResponse).Groups[0].Topics[0].Partitions[0]
 	return fmt.Sprint(p.Offset, " ", coordinatortest.ErrorName(p.ErrorCode))
 }

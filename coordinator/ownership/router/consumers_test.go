@@ -644,8 +644,7 @@ func TestStaticMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 		restarted := w.Session(100).Submit(join)
 		synctest.Wait()
 		f.requestOwner("upstream", false)
-		time.Sleep(6 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(6 * time.Second)
 		if code := restarted.Response.(*kmsg.JoinGroupResponse).ErrorCode; code != kerr.NotCoordinator.Code {
 			t.Errorf("before the LeaveGroup has arrived, the join gets %s", errorName(code))
 		}

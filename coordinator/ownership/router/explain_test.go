@@ -58,8 +58,7 @@ func TestToolsAndAdoptionShowTheHostOfARelayedMember(t *testing.T) {
 		ask := func(req kmsg.Request) kmsg.Response {
 			w.LastSession++
 			result := w.Session(w.LastSession).Submit(req)
-			time.Sleep(4 * time.Second)
-			synctest.Wait()
+			synctest.Sleep(4 * time.Second)
 			return result.Response
 		}
 		join := coordinatortest.JoinOrders()

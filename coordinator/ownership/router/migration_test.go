@@ -554,8 +554,7 @@ func TestDeleteGroupsCoversBothOwners(t *testing.T) {
 			remove := kmsg.NewPtrDeleteGroupsRequest()
 			remove.Version, remove.Groups = 2, []string{"other", "g"}
 			removed := w.Session(100).Submit(remove)
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			for _, g := range removed.Response.(*kmsg.DeleteGroupsResponse).Groups {
 				w.ExpectEqual(g.Group+" "+errorName(g.ErrorCode), g.Group+" NONE")
 			}

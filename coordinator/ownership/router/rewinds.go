@@ -3,8 +3,8 @@ package router
 import (
 	"slices"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -31,7 +31,7 @@ func (rt *Router) delayIfRewind(r *queue.Request, ids ...string) {
 		// The client's session may be waiting with a later request by now. Parking also defers the first check, because
 		// the coordinator is in the middle of sending responses.
 		executed := *r
-		executed.Client.Session = group.Session(uuid.New())
+		executed.Client.Session = group.Session(uuid.NewV4())
 		executed.Response = response
 		executed.Done = done
 		rt.sessions.Park(&executed, "", time.Now())

@@ -3,8 +3,8 @@ package router
 import (
 	"slices"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
@@ -33,7 +33,7 @@ func (rt *Router) split(r *queue.Request, local, others []string) {
 		// Only the local part is deduplicated. With the same ordinal, this one would look like a repeat of it.
 		part.Client.Ordinal = 0
 		if i < maxConcurrentParts {
-			part.Client.Session = group.Session(uuid.New())
+			part.Client.Session = group.Session(uuid.NewV4())
 		} else {
 			// It queues in the client's session. Its wait starts now, so that the timeouts of the parts do not add up.
 			part.Wait.Begin(time.Now())

@@ -421,8 +421,7 @@ func TestCommitIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
 		synctest.Wait()
 		w.Log.HoldBarriers = true // no read barrier completes
 		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 4))
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		late.Expect(t, "parked")
 		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		late.Expect(t, coordinator.ErrInactive.Error())
@@ -539,13 +538,11 @@ func TestCommitDuringMigrationIsRetried(t *testing.T) {
 		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 8))
 		synctest.Wait() // it must be on its way before the adoption starts, which would hold it back
 		f.requestOwner("here", false)
-		time.Sleep(4100 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(4100 * time.Millisecond)
 		late.Expect(t, "parked") // it has reached the upstream, but only after the import
 		w.Upstream.WithLock(func() { w.Upstream.RequestDelay, w.Upstream.ResponseDelay = nil, nil })
 		for late.String() == "parked" {
-			time.Sleep(10 * time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(10 * time.Millisecond)
 		}
 		late.Expect(t, "NONE")
 		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })

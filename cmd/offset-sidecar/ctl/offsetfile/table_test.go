@@ -187,7 +187,7 @@ func TestAmbiguousTableIsRejected(t *testing.T) {
 // Every header name that the error message lists is accepted.
 func TestDocumentedColumnAliasesAreAccepted(t *testing.T) {
 	for column, words := range columnAliasHelp {
-		for _, word := range strings.Split(strings.ReplaceAll(words, " or ", ", "), ", ") {
+		for word := range strings.SplitSeq(strings.ReplaceAll(words, " or ", ", "), ", ") {
 			if known, exists := columnAliases[strings.ReplaceAll(word, " ", "")]; !exists || known != column {
 				t.Errorf("%q is not accepted as the %s column", word, columnNames[column])
 			}
