@@ -33,7 +33,7 @@ func translateRequest(h wire.RequestHeader, req kmsg.Request, frame []byte) []by
 
 // replaceBody returns a copy of a request frame with another body. Both frames have a size prefix.
 func replaceBody(h wire.RequestHeader, frame []byte, body kmsg.Request) []byte {
-	replaced := body.AppendTo(slices.Clone(frame[:4+h.Length]))
+	replaced := wire.Unlimited(body).AppendTo(slices.Clone(frame[:4+h.Length]))
 	binary.BigEndian.PutUint32(replaced, uint32(len(replaced)-4))
 	return replaced
 }

@@ -348,7 +348,7 @@ func (r *relayConn) roundTrip(
 func (c *Client) downgradeRequest(req kmsg.Request, version int16) (kmsg.Request, error) {
 	older := kmsg.RequestForKey(req.Key())
 	older.SetVersion(req.GetVersion())
-	if err := older.ReadFrom(req.AppendTo(nil)); err != nil {
+	if err := older.ReadFrom(wire.Unlimited(req).AppendTo(nil)); err != nil {
 		return nil, err
 	}
 	older.SetVersion(version)

@@ -39,7 +39,7 @@ func AppendResponseFrame(dst []byte, correlationID int32, resp kmsg.Response) []
 	if resp.IsFlexible() && resp.Key() != keyApiVersions {
 		dst = append(dst, 0)
 	}
-	return resp.AppendTo(dst)
+	return appendResponseBody(dst, resp)
 }
 
 // DecodeResponse decodes a response frame of the given key and version. It is the inverse of AppendResponseFrame.

@@ -23,7 +23,10 @@ func (e *InvalidFrameError) Error() string {
 		e.First, binary.BigEndian.Uint32(e.First[:]))
 }
 
-var errCorrelationMismatch = errors.New("response has the wrong correlation id")
+var (
+	errCorrelationMismatch = errors.New("response has the wrong correlation id")
+	errTooLong             = errors.New("request has a string that is too long for its version")
+)
 
 // roundTripCorrelation is the correlation id of the requests that this package encodes.
 const roundTripCorrelation = 1
@@ -59,7 +62,11 @@ func ReadBytes(from io.Reader, size int64) ([]byte, error) {
 // RoundTrip sends req on conn and returns the decoded response. An empty clientID is sent as null. A broker that does
 // not support the version of an ApiVersions request responds in version 0 (KIP-511), which is handled here.
 func RoundTrip(conn io.ReadWriter, clientID string, req kmsg.Request, limit int) (kmsg.Response, error) {
-	size, err := SendFrame(conn, formatRequest(clientID, req), limit)
+	request := formatRequest(clientID, req)
+	if request == nil {
+		return nil, errTooLong
+	}
+	size, err := SendFrame(conn, request, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -83,5 +90,5 @@ func formatRequest(clientID string, req kmsg.Request) []byte {
 	if clientID != "" {
 		opts = append(opts, kmsg.FormatterClientID(clientID))
 	}
-	return kmsg.NewRequestFormatter(opts...).AppendRequest(nil, req, roundTripCorrelation)
+	return kmsg.NewRequestFormatter(opts...).AppendRequest(nil, Unlimited(req), roundTripCorrelation)
 }

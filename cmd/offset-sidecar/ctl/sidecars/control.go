@@ -92,7 +92,8 @@ func (c *Client) Send(ctx context.Context, id string, cmd *group.Command, mode M
 	defer cancel()
 
 	req := command.ControlRequest(id, cmd, mode == ValidateOnly)
-	if len(req.AppendTo(nil)) > maxCommandBytes {
+	req.Version = req.MaxVersion() // to measure it; the client negotiates the version
+	if len(wire.Unlimited(req).AppendTo(nil)) > maxCommandBytes {
 		return nil, Refusal{kerr.MessageTooLarge, "too many partitions for one command; select some topics with --topic"}
 	}
 	r, err := c.ask(ctx, req)

@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -93,7 +94,7 @@ func (c *Client) ask(ctx context.Context, req *kmsg.IncrementalAlterConfigsReque
 	}
 
 	// Any sidecar will do, and the callers retry sooner than the Kafka client would.
-	response, err := c.Kafka.Raw.AskSeed(ctx, req)
+	response, err := c.Kafka.Raw.AskSeed(ctx, wire.Unlimited(req))
 	if err != nil {
 		return groupResponse{}, err
 	}
