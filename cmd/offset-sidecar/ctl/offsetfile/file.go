@@ -129,6 +129,9 @@ func readJSON(content []byte, errs *parseErrors) (all []Position) {
 			errs.add(at(), "invalid %s: got a JSON %s, expected an entry such as %s",
 				cmp.Or(field, "entry"), typeErr.Value, exampleJSON)
 			return all
+		case err != nil && len(bytes.Trim(content[in.InputOffset():], ", \t\r\n")) == 0:
+			errs.add(at(), "the JSON array is not closed")
+			return all
 		case err != nil:
 			errs.add(at(), "%v", err)
 			return all
