@@ -15,7 +15,6 @@ import (
 	"testing/cryptotest"
 	"testing/synctest"
 	"time"
-	"uuid"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/testseed"

@@ -32,7 +32,7 @@ func TestWorkaroundDependenciesArePinned(t *testing.T) {
 	for path, version := range map[string]string{
 		"github.com/dgraph-io/badger/v4":    "v4.9.6",
 		"github.com/dgraph-io/ristretto/v2": "v2.4.2",
-		"golang.org/x/sys":                  "v0.50.0",
+		"golang.org/x/sys":                  "v0.51.0",
 	} {
 		if !regexp.MustCompile(`(?m)^\s*` + regexp.QuoteMeta(path+" "+version) + `\s`).Match(mod) {
 			t.Errorf("go.mod no longer requires %s %s: check the workarounds in doc.go, then update this test", path, version)
