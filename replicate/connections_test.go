@@ -102,10 +102,19 @@ type pipeEnd struct {
 
 func (e *pipeEnd) Read(b []byte) (int, error) {
 	n, err := e.Conn.Read(b)
+	return n, e.report(err)
+}
+
+func (e *pipeEnd) Write(b []byte) (int, error) {
+	n, err := e.Conn.Write(b)
+	return n, e.report(err)
+}
+
+func (e *pipeEnd) report(err error) error {
 	if err != nil && e.to.ended != nil && !errors.Is(err, net.ErrClosed) {
 		e.to.ended(e.from)
 	}
-	return n, err
+	return err
 }
 
 func (s *pipeStream) refuses(node string) bool {
