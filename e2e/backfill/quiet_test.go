@@ -61,7 +61,7 @@ func TestSteadyWorkOnOneBatchOutlastsTheStallTimeout(t *testing.T) {
 func TestCopyThatStaysBusyIsNamedAndNeedsTheFlag(t *testing.T) {
 	t.Parallel()
 	s := slowScene(t, 420)
-	s.expect(s.start(s.slowApp("polls"), "--stall-timeout", "5s"), 1, `its thread "python" wakes up`, "--trust-commits")
+	s.expect(s.start(s.slowApp("polls"), "--stall-timeout", "5s"), 1, `its thread "poller" wakes up`, "--trust-commits")
 	s.expectExact(s.start(s.slowApp("polls"), "--trust-commits"))
 }
 

@@ -23,15 +23,15 @@ def process(record):
     print(f"read {time.time_ns() // 1000} {record.partition()} {record.offset()}", flush=True)
 
 
-def start_timer(seconds):
-    def tick():
+def start_timer(name: str, seconds: float) -> None:
+    def tick() -> None:
         while True:
             time.sleep(seconds)
 
-    threading.Thread(target=tick, daemon=True).start()
+    threading.Thread(target=tick, name=name, daemon=True).start()
 
 
-start_timer(1)
+start_timer("clock", 1)
 pool = ThreadPoolExecutor(1)
 consumer = Consumer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "group.id": group, "enable.auto.commit": False})
 consumer.subscribe([topic])
@@ -42,7 +42,7 @@ while True:
         for result in results:
             result.result()
     if habit == "polls" and len(records) == 400:
-        start_timer(0.02)
+        start_timer("poller", 0.02)
         habit = "batches"
     if records:
         consumer.commit(asynchronous=False)
