@@ -70,6 +70,7 @@ func (c *entryEncoder) encode(e *Entry) []byte {
 		if n := s2.MaxEncodedLen(len(c.plain)); cap(c.compressed) < n {
 			c.compressed = make([]byte, n)
 		}
+		//lint:ignore SA1019 S2 is part of the stored format
 		packed := s2.Encode(c.compressed[:cap(c.compressed)], c.plain[1:])
 		if len(packed) < len(c.plain)-len(c.plain)/8 {
 			return append(append(make([]byte, 0, 1+len(packed)), entryCompressed), packed...)

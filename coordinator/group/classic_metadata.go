@@ -100,6 +100,7 @@ func packMetadata(c *classicGroup) []byte {
 	}
 
 	plain := kbin.AppendInt32(make([]byte, 0, 4+len(values)+len(indexes)), int32(len(numbers)))
+	//lint:ignore SA1019 S2 is part of the stored format
 	return s2.Encode(nil, append(append(plain, values...), indexes...))
 }
 
