@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// kmsg encodes a message as nil if one of its strings exceeds maxString. The sidecars' commands, results and reports
-// are such strings, in flexible versions, whose length prefixes have room for them.
+// kmsg's AppendTo returns nil if a string exceeds maxString. The sidecars' commands, results and reports can be longer,
+// and the length prefixes of flexible versions allow that. [DecodeRequest] rejects any other long string.
 
 // message is a request or a response.
 type message interface {
@@ -18,7 +18,8 @@ type message interface {
 	AppendTo([]byte) []byte
 }
 
-// Unlimited returns req in a form whose AppendTo accepts strings of any length, if the version is flexible.
+// Unlimited returns req in a form whose AppendTo accepts long strings outside tagged fields. If the version is not
+// flexible, it still returns nil for them.
 func Unlimited(req kmsg.Request) kmsg.Request { return unlimited{req} }
 
 type unlimited struct{ kmsg.Request }
