@@ -106,7 +106,7 @@ func (e Editor) updateBases(id string, offsets []Offset, update func(b *Base, of
 		if blocks[first] == nil {
 			blocks[first] = decodeBases(e.s.bases[id][first])
 		}
-		update(&blocks[first][o.Index-first.Index], max(o.Offset, -1))
+		update(&blocks[first][o.Index-first.Index], o.Offset)
 	}
 
 	for _, first := range slices.SortedFunc(maps.Keys(blocks), Partition.Compare) {

@@ -284,3 +284,11 @@ func (s *State) ItemCount(id string) int {
 	}
 	return 0
 }
+
+// SetStart adds the start of the log, which also replaces the offset StartOfLog.
+func (o *OffsetDescription) SetStart(start int64) {
+	o.Start = &start
+	if o.Offset == StartOfLog {
+		o.Offset = start
+	}
+}

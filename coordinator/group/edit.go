@@ -94,6 +94,16 @@ func (s *State) Info(id string) Info {
 	}
 }
 
+// HasMember reports whether a group has a member with this id.
+func (s *State) HasMember(id, member string) bool {
+	for m := range s.groups[id].machine().eachMember() {
+		if m.id == member {
+			return true
+		}
+	}
+	return false
+}
+
 // Readers iterates over the members of a KIP-848 group, except those that last reported having no partitions.
 func (s *State) Readers(id string) iter.Seq[MemberName] {
 	return func(yield func(MemberName) bool) {
@@ -153,6 +163,10 @@ func (p Partition) Compare(other Partition) int {
 }
 
 func (p Partition) isValid() bool { return p.Index >= 0 && len(p.Topic) <= maxTopicNameLength }
+
+// StartOfLog is a committed offset that stands for a partition's first record. kafkajs commits it, and librdkafka
+// follows it. Other clients take it for no offset.
+const StartOfLog = -2
 
 // Offset is a committed offset, either in the sidecars or in the upstream cluster.
 type Offset struct {

@@ -173,7 +173,7 @@ func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []
 
 	var found int32
 	for _, o := range offsets {
-		if o.Offset < 0 {
+		if o.Offset == none {
 			continue
 		}
 		stored := ed.Import(id, o)

@@ -47,6 +47,8 @@ type demand struct {
 	topics   []string   // that the request with this intent names
 	topicIDs [][16]byte // likewise, if their names are unknown
 
+	consumerAt time.Time // when a running consumer's request last had to wait for an import
+
 	timedOut   timedOutFetches
 	timedOutAt time.Time // when a fetch last timed out
 

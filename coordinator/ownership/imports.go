@@ -198,8 +198,11 @@ func (m *Machine) forgetImport(ed group.Editor, id string) {
 	}
 }
 
-// nextRead returns a Read of a local group, or nil if the entry must wait for a slot.
+// nextRead returns a Read of a local group, or nil if the entry must wait for its members or for a slot.
 func (m *Machine) nextRead(e *entry, record importRecord) *Action {
+	if e.sync.awaitsMembers && m.membersMayReturn(e) {
+		return nil
+	}
 	if !m.acquireSlot(e) {
 		return nil
 	}

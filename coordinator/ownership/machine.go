@@ -92,7 +92,8 @@ type Machine struct {
 type activation struct {
 	lifecycle lifecycle
 	startedAt time.Time
-	sequence  uint64 // orders requests, commits and actions
+	servingAt time.Time // likewise, or when Start was called: a new cluster serves no request before that
+	sequence  uint64    // orders requests, commits and actions
 
 	entries      map[string]*entry
 	lastObserved *entry                // saves Observe a lookup for each offset of a commit
@@ -136,6 +137,7 @@ func (m *Machine) Activate(now time.Time, lapsed bool) {
 	m.activation = activation{
 		lifecycle: starting,
 		startedAt: now,
+		servingAt: now,
 		timers:    newTimers(),
 		entries:   map[string]*entry{},
 		failing:   map[*entry]bool{},
@@ -157,6 +159,7 @@ func (m *Machine) Start(now time.Time) {
 	m.now = now
 	if m.lifecycle.awaitsStart() {
 		m.lifecycle = running
+		m.servingAt = now
 		m.advanceAll()
 	}
 }

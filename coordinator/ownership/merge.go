@@ -20,7 +20,11 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	if mg.isMirrored || !mg.facts.isCurrent {
 		mg.compare()
 	}
-	if errors.Is(mg.err, errNoLogStart) && !a.WithLogStarts {
+	lacksLogStarts := errors.Is(mg.err, errNoLogStart) && !a.WithLogStarts
+	e.sync.awaitsMembers = mg.restartsStopped && m.membersMayReturn(e)
+	if lacksLogStarts || e.sync.awaitsMembers {
+		// Kafka has responded, so no request may go ahead as it does in an outage.
+		m.succeed(e)
 		e.sync.needsLogStarts = true
 		return false
 	}
@@ -122,6 +126,8 @@ type merge struct {
 	rejoin      bool         // the members' positions may be outdated
 	err         error        // why the group must be read again
 
+	restartsStopped bool // a partition restarts only because no consumer is alive
+
 	unchecked uncheckedRewinds  // from earlier merges and this one
 	checked   []group.Partition // those of them that this merge settles
 }
@@ -148,6 +154,7 @@ func (m *Machine) newMerge(e *entry, r *Result, record importRecord) *merge {
 			isDeleting:      record.state == deleting,
 			isTransactional: m.Owner(e.id).Transactional(),
 			runsUnclaimed:   record.isImported() && m.isMemberless(e.id),
+			hasStopped:      record.state == stale && !m.hasLiveConsumer(e),
 			followsRecovery: record.isUnreadSince(recovery.at),
 		},
 	}
@@ -209,7 +216,7 @@ func (mg *merge) upstreamOffsets() map[group.Partition]group.Offset {
 
 	// The offsets that the Read has found replace those defaults.
 	for _, o := range mg.result.Offsets {
-		if o.Offset >= 0 {
+		if o.Offset != none {
 			upstream[o.Partition] = o
 		}
 	}
@@ -245,7 +252,7 @@ func (mg *merge) comparePartition(upstream group.Offset) {
 	case outcome == keepsLower:
 		mg.keepLower(facts, upstream)
 	case outcome == restarts:
-		mg.restart(facts.local, upstream.Partition)
+		mg.restart(facts, upstream.Partition)
 	case upstream.Offset != none:
 		mg.takeUpstream(facts, upstream)
 	case facts.local != none:
@@ -263,7 +270,6 @@ func (mg *merge) factsOf(upstream group.Offset) partitionFacts {
 	from := noLocalOffset
 	if stored, exists := m.state.Offset(mg.entry.id, p, m.cfg.Topics); exists {
 		local = stored
-		local.Offset = max(stored.Offset, none)
 		from = originOf(stored, upstream)
 	}
 

@@ -68,8 +68,12 @@ func (mg *merge) keepLower(facts partitionFacts, upstream group.Offset) {
 	}
 }
 
-// restart has a partition read from its first record, because its local offset may be one in an earlier topic.
-func (mg *merge) restart(local int64, p group.Partition) {
+// restart has a partition read from its first record, because its local offset may predate a deletion in Kafka.
+func (mg *merge) restart(facts partitionFacts, p group.Partition) {
+	if !facts.mayBeRecreated {
+		mg.restartsStopped = true
+	}
+
 	start, hasLeader := mg.logStart(p)
 	if !hasLeader {
 		mg.checkLater(p, start)
@@ -77,7 +81,7 @@ func (mg *merge) restart(local int64, p group.Partition) {
 
 	id, _, _ := mg.machine.cfg.Topics.Topic(p.Topic)
 	mg.moveToLogStart(group.Offset{Partition: p, TopicID: id}, start)
-	mg.dropped = append(mg.dropped, group.Offset{Partition: p, Offset: local})
+	mg.dropped = append(mg.dropped, group.Offset{Partition: p, Offset: facts.local})
 }
 
 // moveToLogStart makes the group resume the partition of o from start.

@@ -6,7 +6,8 @@ import "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 // is recorded in the base before it is sent and again once it is confirmed, so neither a lost response nor a failover
 // makes the sidecars take their own offset for someone else's.
 
-// none is the offset of a partition that has none.
+// none is the offset of a partition that has none. Any other negative offset is the clients' business, and is kept as it
+// is: kafkajs commits -2, which librdkafka takes for the start of the log.
 const none = -1
 
 func noOffset(p group.Partition) group.Offset { return group.Offset{Partition: p, Offset: none} }
@@ -29,6 +30,7 @@ type groupFacts struct {
 	isDeleting      bool // some local deletion has yet to reach the upstream cluster
 	isTransactional bool
 	runsUnclaimed   bool // it is imported and memberless, so direct assign() consumers may commit at any time
+	hasStopped      bool // it is stale, and none of its consumers is alive
 	followsRecovery bool // this is its first Read since the sidecar cluster was recovered
 }
 
@@ -64,7 +66,7 @@ func outcomeOf(f partitionFacts) mergeOutcome {
 	switch {
 	case wasNeverCompared(f):
 		return keepsLower
-	case !upstreamWins(f) && assumesRecreation(f):
+	case !upstreamWins(f) && assumesReplay(f):
 		return restarts
 	case !upstreamWins(f):
 		return keepsLocal
@@ -87,11 +89,12 @@ func wasNeverCompared(f partitionFacts) bool {
 	return f.upstream < f.local || (f.group.wasPrivate && f.local < f.upstream)
 }
 
-// assumesRecreation reports whether a local commit may be one in an earlier topic. Kafka deletes a topic's offsets with
-// it, so that may be why it no longer has the one that it had.
-func assumesRecreation(f partitionFacts) bool {
+// assumesReplay reports whether a local commit may predate a deletion in Kafka, which no longer has the offset that it
+// had. The topic may have been recreated, or an operator may have deleted a stopped group to have it read everything
+// again. A running group is not rewound for that, because Kafka also loses and expires offsets.
+func assumesReplay(f partitionFacts) bool {
 	hasVanished := f.upstream == none && f.base.Stored != none && f.base.Sent != none
-	return f.origin == fromCommit && f.local != none && hasVanished && f.mayBeRecreated
+	return f.origin == fromCommit && f.local != none && hasVanished && (f.mayBeRecreated || f.group.hasStopped)
 }
 
 // upstreamWins reports whether the local offset is replaced by a copy of the upstream one, or deleted like it.

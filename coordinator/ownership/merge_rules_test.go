@@ -27,6 +27,9 @@ func TestResolveFollowsTheManual(t *testing.T) {
 		"an unconfirmed rewind has arrived":  {40, 10, 45, 10, 45},
 		"an unconfirmed write was lost":      {40, 50, 50, 40, 50},
 		"rewind below an unconfirmed write":  {40, 50, 45, 60, 45},
+		"a reset to -2 against a commit":     {40, 40, 60, -2, -2},
+		"a local -2 against a commit":        {40, 40, -2, 60, -2},
+		"a commit after a reset to -2":       {-2, -2, 10, -2, 10},
 		"no base, upstream is higher":        {none, none, 10, 40, 40},
 	} {
 		if got := resolve(group.Base{Stored: c.stored, Sent: c.sent}, c.local, c.upstream); got != c.want {
@@ -126,6 +129,11 @@ var protectionStories = []mergeStory{
 	{
 		story: "Kafka has dropped the offset, and no topic id shows that the topic is still the same",
 		facts: partitionFacts{base: baseAt40, local: 50, upstream: none, mayBeRecreated: true},
+		want:  restarts,
+	},
+	{
+		story: "the group was deleted in Kafka after its sidecar and its consumers were killed",
+		facts: partitionFacts{base: baseAt40, local: 50, upstream: none, group: groupFacts{hasStopped: true}},
 		want:  restarts,
 	},
 	{

@@ -296,7 +296,7 @@ func (m *Machine) importOutcomes(ed group.Editor, id string, offsets []group.Off
 		local, exists := m.state.Offset(id, o.Partition, m.cfg.Topics)
 		isMissing := !exists && !mayBeDeleted(o.Partition)
 		isOutdatedCopy := exists && local.Imported && !sameOffset(local, o)
-		if o.Offset >= 0 && (isMissing || isOutdatedCopy) {
+		if o.Offset != none && (isMissing || isOutdatedCopy) {
 			ed.Import(id, o)
 			outcomes = append(outcomes, o)
 		}

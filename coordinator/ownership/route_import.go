@@ -64,6 +64,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 
 	e := m.entryOf(r.Group)
 	e.obstacle.askedAt = m.now
+	m.noteConsumer(e, r)
 
 	if r.Wait.precedes(e.demand.readEnd) && !m.isActiveTransactional(e.id) {
 		decision, decided := m.routeAfterRead(e, wanted, record)
@@ -141,7 +142,7 @@ func (m *Machine) startsWithoutOffset(r *Request) bool {
 func (m *Machine) lacksOffset(id string, req kmsg.Request) bool {
 	for p := range m.partitionsOf(id, req) {
 		o, exists := m.state.Offset(id, p, m.cfg.Topics)
-		hasOffset := exists && o.Offset >= 0
+		hasOffset := exists && o.Offset != none
 		if !hasOffset && !m.isLocalTopic(p.Topic) {
 			return true
 		}

@@ -239,7 +239,7 @@ func (s *script) respond(c *scriptCall, resp kmsg.Response, how string) {
 				o := group.Offset{Partition: group.Partition{Topic: t.Topic, Index: p.Partition}, Offset: p.Offset}
 				if _, is := s.machine.PendingOffsets(s.now, scriptGroup)[o.Partition]; is && c.verdict == Serve {
 					code = kerr.UnstableOffsetCommit.Code
-				} else if o.Offset >= 0 {
+				} else if o.Offset != none {
 					offsets = append(offsets, o)
 				}
 			}

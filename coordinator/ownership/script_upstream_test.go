@@ -329,7 +329,7 @@ func (u *scriptUpstream) read(a *Action, r *Result, withPending bool) {
 			p := group.Partition{Topic: topic, Index: i}
 			if _, is := u.pending[p]; is {
 				r.Pending = append(r.Pending, p)
-			} else if offset, has := u.offsets[p]; !has || offset < 0 {
+			} else if offset, has := u.offsets[p]; !has || offset == none {
 				r.Absent[p] = true
 			}
 		}

@@ -283,7 +283,7 @@ func (m *Machine) addDifferences(e *entry, r *Result) {
 	// Deleted offsets are first overwritten with -1, which needs no DELETE ACL.
 	e.sync.toDelete = slices.SortedFunc(maps.Keys(onlyUpstream), group.Partition.Compare)
 	for _, p := range e.sync.toDelete {
-		if onlyUpstream[p].Offset >= 0 {
+		if onlyUpstream[p].Offset != none {
 			m.addChange(e, p, change{force: true})
 		}
 	}
@@ -297,7 +297,7 @@ func isConfirmed(o group.Offset, bases map[group.Partition]group.Base) bool {
 
 // needsWrite reports whether a partition must be written after a merge. pending lists those in open transactions.
 func (e *entry) needsWrite(owner Owner, local, upstream group.Offset, pending []group.Partition) bool {
-	existsUpstream := upstream.Offset >= 0
+	existsUpstream := upstream.Offset != none
 	switch {
 	case local.Replaced:
 		// The upstream offset is ours too, and was written just after the topic was recreated. It is reset to -1.
@@ -311,7 +311,7 @@ func (e *entry) needsWrite(owner Owner, local, upstream group.Offset, pending []
 	case e.sync.phase == rewrite:
 		return true
 	case !existsUpstream:
-		return local.Offset >= 0
+		return local.Offset != none
 	case upstream.Offset != local.Offset:
 		return true
 	}

@@ -40,6 +40,7 @@ type syncState struct {
 	vacantAt       time.Time         // when the last Read that found no other members was sent
 	toDelete       []group.Partition // upstream offsets that the last comparison found to be deleted locally
 	needsLogStarts bool              // the last comparison could not be completed without Result.LogStarts
+	awaitsMembers  bool              // nor without knowing whether the group's members are alive
 
 	changes   map[group.Partition]change
 	behind    period // changes have yet to be written

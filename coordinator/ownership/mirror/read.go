@@ -237,9 +237,9 @@ func (m *Mirror) fetchStable(ctx context.Context, req *kmsg.OffsetFetchRequest, 
 			r.Hidden = append(r.Hidden, o.Topic)
 		case code != 0:
 			// The result of the first fetch stands.
-		case o.Offset < 0:
+		case o.Offset == -1:
 			// An offset is certainly absent only if both fetches agree.
-			r.Absent[o.Partition] = !inFirstFetch || r.Offsets[i].Offset < 0
+			r.Absent[o.Partition] = !inFirstFetch || r.Offsets[i].Offset == -1
 		case inFirstFetch:
 			r.Offsets[i] = o
 		default:
