@@ -5,6 +5,6 @@
 // with the ones from a time when the application was idle (judge.go).
 //
 // Wake-ups are counted for each thread name, because a runtime's own threads can be busier than the work, as Java's
-// are. They are the main measure: Linux does not count send(2) as a write, and shows a process's writes only to
-// its own user.
+// are. What all threads have beyond their idle levels is added up too (spread.go). Wake-ups are the main measure: Linux
+// does not count send(2) as a write, and shows a process's writes only to its own user.
 package quiet

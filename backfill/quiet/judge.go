@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -21,7 +20,8 @@ type Kind int
 
 // The kinds, from the most telling to the least.
 const (
-	Wakeups Kind = iota
+	Wakeups       Kind = iota
+	SpreadWakeups      // of all threads together; only an Excess has this kind
 	Writes
 	CPU // in milliseconds
 )
@@ -51,17 +51,19 @@ func (e Excess) Subject() string {
 
 func (e Excess) String() string {
 	format := map[Kind]string{
-		Wakeups: "%s wakes up %.0f times a second, against %.0f when it was idle",
-		Writes:  "%s writes %.1f times a second, against %.1f when it was idle",
-		CPU:     "%s uses %.0f ms of CPU a second, against %.0f when it was idle",
+		Wakeups:       "%s wakes up %.0f times a second, against %.0f when it was idle",
+		SpreadWakeups: "%s has %.0f extra wake-ups a second, spread over its threads, against %.0f when it was idle",
+		Writes:        "%s writes %.1f times a second, against %.1f when it was idle",
+		CPU:           "%s uses %.0f ms of CPU a second, against %.0f when it was idle",
 	}[e.Kind]
 	return fmt.Sprintf(format, e.Subject(), e.Level, e.Idle)
 }
 
 // Judge compares an application's latest samples with those of an idle time. The zero value has neither.
 type Judge struct {
-	idle   Sample
-	latest []Sample
+	idle        Sample // the typical one of idleSamples
+	idleSamples []Sample
+	latest      []Sample
 }
 
 // Add records a sample.
@@ -78,6 +80,7 @@ func (j *Judge) Span() time.Duration { return time.Duration(len(j.latest)) * Int
 // SetIdle takes the latest samples for those of the idle application.
 func (j *Judge) SetIdle() {
 	j.idle = typical(j.latest)
+	j.idleSamples = j.latest
 	j.Forget()
 }
 
@@ -86,7 +89,14 @@ func (j *Judge) KnowsIdle() bool { return j.idle != nil }
 
 // Excess returns the most telling measure by which the latest samples exceed the idle ones, or nil.
 func (j *Judge) Excess() *Excess {
+	if len(j.latest) == 0 {
+		return nil
+	}
+
 	var all []Excess
+	if excess := j.spreadExcess(); excess != nil {
+		all = append(all, *excess)
+	}
 	for measure, level := range typical(j.latest) {
 		if j.exceedsIdle(measure, level) {
 			all = append(all, Excess{measure, level, j.idle[measure]})
@@ -100,51 +110,70 @@ func (j *Judge) Excess() *Excess {
 	}))
 }
 
-// exceedsIdle judges the typical level of a measure. The margins are for what varies in an idle application.
+// margin is by how much a level may exceed the idle one, for what varies in an idle application.
+type margin struct{ factor, extra float64 }
+
+// The margins for wake-ups. Those of an idle Go program vary with the machine's load, so a small excess counts only if it
+// is steady.
+var (
+	large = margin{2, 3}
+	small = margin{1.3, 1.5}
+)
+
+func (m margin) isExceeded(level, idle float64) bool { return level > m.factor*idle+m.extra }
+
+// isSteadilyExceeded reports whether three quarters of the levels exceed the margin.
+func (m margin) isSteadilyExceeded(levels []float64, idle float64) bool {
+	above := 0
+	for _, level := range levels {
+		if m.isExceeded(level, idle) {
+			above++
+		}
+	}
+	return 4*above >= 3*len(levels)
+}
+
+// exceedsIdle judges the typical level of a measure.
 func (j *Judge) exceedsIdle(measure Measure, level float64) bool {
 	idle := j.idle[measure]
 	switch {
 	case measure.Kind == CPU:
-		return level > 2*idle+20
+		return margin{2, 20}.isExceeded(level, idle)
 	case measure.Kind == Writes:
-		return level > 1.3*idle+0.6
-	case strings.HasSuffix(measure.Thread, " CompilerThre"):
-		// Java goes on compiling for minutes, and wakes up least while it compiles most.
+		return margin{1.3, 0.6}.isExceeded(level, idle)
+	case isCompiler(measure.Thread):
 		return false
-	case level > 2*idle+3:
-		return true
 	}
-
-	// The wake-ups of an idle Go program vary with the machine's load, so a small excess counts only if it is steady.
-	above := 0
-	for _, sample := range j.latest {
-		if sample[measure] > 1.3*idle+1.5 {
-			above++
-		}
-	}
-	return 4*above >= 3*len(j.latest)
+	return large.isExceeded(level, idle) || small.isSteadilyExceeded(levelsOf(measure, j.latest), idle)
 }
 
-// typical returns the mean of the middle half of each measure, so that a timer or a garbage collection does not count.
+func levelsOf(measure Measure, samples []Sample) (levels []float64) {
+	for _, sample := range samples {
+		levels = append(levels, sample[measure])
+	}
+	return levels
+}
+
+// typical returns the middleMean of each measure.
 func typical(samples []Sample) Sample {
 	result := Sample{}
 	for _, sample := range samples {
 		maps.Copy(result, sample)
 	}
-
 	for measure := range result {
-		var values []float64
-		for _, sample := range samples {
-			values = append(values, sample[measure])
-		}
-		slices.Sort(values)
-		middle := values[len(values)/4 : len(values)-len(values)/4]
-
-		sum := 0.0
-		for _, value := range middle {
-			sum += value
-		}
-		result[measure] = sum / float64(len(middle))
+		result[measure] = middleMean(levelsOf(measure, samples))
 	}
 	return result
+}
+
+// middleMean returns the mean of the middle half of some values, so that a timer or a garbage collection does not count.
+func middleMean(values []float64) float64 {
+	sorted := slices.Sorted(slices.Values(values))
+	middle := sorted[len(sorted)/4 : len(sorted)-len(sorted)/4]
+
+	sum := 0.0
+	for _, value := range middle {
+		sum += value
+	}
+	return sum / float64(max(1, len(middle)))
 }

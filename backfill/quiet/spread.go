@@ -1,0 +1,59 @@
+package quiet
+
+import (
+	"strings"
+	"unicode"
+)
+
+// Each thread of a large pool may have a name of its own, and wake up too rarely to count. So what the threads wake up
+// more often than when they were idle is also added up. A plain total would hide the work behind a thread that polls.
+
+// isCompiler reports whether threads are Java's compilers. Those go on for minutes, and wake up least while they compile most.
+func isCompiler(thread string) bool { return strings.HasSuffix(thread, " CompilerThre") }
+
+// poolOf returns a thread's name without its numbers.
+func poolOf(thread string) string {
+	return strings.Join(strings.FieldsFunc(thread, unicode.IsDigit), "")
+}
+
+// surplus returns the sum of each thread's wake-ups beyond factor times its idle level. What a thread lacks of that level
+// is subtracted within its pool, because a timer can move between a pool's threads.
+func surplus(sample, idle Sample, factor float64) (total float64) {
+	byPool := map[string]float64{}
+	for measure, level := range sample {
+		if measure.Kind == Wakeups && !isCompiler(measure.Thread) {
+			byPool[poolOf(measure.Thread)] += max(0, level-factor*idle[measure])
+		}
+	}
+	for measure, idleLevel := range idle {
+		if measure.Kind == Wakeups {
+			byPool[poolOf(measure.Thread)] -= max(0, idleLevel-sample[measure])
+		}
+	}
+
+	for _, sum := range byPool {
+		total += max(0, sum)
+	}
+	return total
+}
+
+// surpluses returns the surplus of each sample.
+func surpluses(samples []Sample, idle Sample, factor float64) (values []float64) {
+	for _, sample := range samples {
+		values = append(values, surplus(sample, idle, factor))
+	}
+	return values
+}
+
+// spreadExcess returns the excess of all threads together, or nil. The idle samples have a surplus too, from rare timers.
+func (j *Judge) spreadExcess() *Excess {
+	isLarge := large.isExceeded(
+		middleMean(surpluses(j.latest, j.idle, large.factor)), middleMean(surpluses(j.idleSamples, j.idle, large.factor)))
+
+	latest := surpluses(j.latest, j.idle, small.factor)
+	idle := middleMean(surpluses(j.idleSamples, j.idle, small.factor))
+	if !isLarge && !small.isSteadilyExceeded(latest, idle) {
+		return nil
+	}
+	return &Excess{Measure{Kind: SpreadWakeups}, middleMean(latest), idle}
+}
