@@ -21,6 +21,7 @@
 //	selection.go       which workloads get a sidecar
 //	workload.go        the sidecar's settings
 //	sidecar.tmpl       the YAML that is added, and the user's next steps
+//	storage.go         its data volume, and whether private offsets would last on that
 //	application.go     the application's containers and ports, and the sidecar's place among them
 //	setting.go         a container's variables, arguments and mounted files
 //	mention.go         finding addresses and protocols in those settings

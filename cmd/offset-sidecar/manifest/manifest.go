@@ -234,6 +234,9 @@ func (w *workload) prepare(c *subcommand.Invocation, config *settings.Config, lo
 	if err := w.borrowUpstream(); err != nil {
 		return err
 	}
+	if err := w.checkStorage(config.Peers.Join); err != nil {
+		return err
+	}
 	if err := w.configure(config); err != nil {
 		return err
 	}

@@ -311,7 +311,7 @@ func TestManifestReportsInvalidInput(t *testing.T) {
 		"unknown flag":    {bare, []string{"--data-dir", "x"}, "unknown flag --data-dir"},
 		"unmounted file":  {bare, []string{"--listen-cert", "tls.crt"}, "unknown flag --listen-cert"},
 		"wrong value":     {bare, []string{"--upstream", "kafka"}, "HOST:PORT"},
-		"no arbiter":      {bare, []string{"--upstream", "k:1", "--upstream-offsets", "off"}, "--bootstrap-expect"},
+		"no arbiter":      {workloadOf("DaemonSet", "", ""), []string{"--upstream", "k:1", "--upstream-offsets", "off"}, "--bootstrap-expect"},
 		"client, no join": {bare, []string{"--upstream", "k:1", "--role", "client"}, "--role client needs --join"},
 		"wrong quantity":  {bare, []string{"--upstream", "k:1", "--limits", "cpu=much"}, "--limits cpu=much: expected"},
 		"wrong direction": {bare, []string{"--upstream", "k:1", "--default-deny", "in"}, "ingress, egress or both"},

@@ -18,7 +18,7 @@ func TestVolumeIsEvictableUnlessOffsetsArePrivate(t *testing.T) {
 		{"", "mirror,test-*=off", "<nil>"},
 		{annotation + ": 'offset-sidecar,cache'", "import", "cache"},
 	} {
-		result := outcome{t: t, stdout: generate(t, annotate(client, c.before), "--upstream-offsets", c.modes)}
+		result := outcome{t: t, stdout: generate(t, annotate(workloadOf("Deployment", threeReplicas, ""), c.before), "--upstream-offsets", c.modes)}
 		expect(t, result.pod("web", "metadata", "annotations", annotation), c.want)
 	}
 }

@@ -167,7 +167,7 @@ func TestExtraACLsArePrinted(t *testing.T) {
 	rewire(t, client, "kafka:9092", login, "--cluster=orders").succeeds("User:shop", lease, election)
 	rewire(t, client, "kafka:9092", login, "--cluster=orders", "--bootstrap-expect=3").
 		succeeds(lease).neverSays(election)
-	rewire(t, client, "kafka:9092", login, "--upstream-offsets=off", "--bootstrap-expect=3").
+	rewire(t, workloadOf("Deployment", threeReplicas, ""), "kafka:9092", login, "--upstream-offsets=off", "--bootstrap-expect=3").
 		succeeds().neverSays("kafka-acls")
 }
 

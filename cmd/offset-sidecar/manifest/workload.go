@@ -164,8 +164,6 @@ func (w *workload) configure(config *settings.Config) error {
 		values["join"] = strings.Join(slices.Compact([]string{w.Shared + suffix, w.Name + suffix}), ",")
 		switch {
 		case config.Peers.Arbiter || w.Expect > 0:
-		case !config.Mirror.Modes.Any() && !w.parallel() && w.Name == w.Shared: // one pod starts at a time
-			values["bootstrap-expect"] = "1"
 		case !config.Mirror.Modes.Any():
 			return fmt.Errorf("with --upstream-offsets off, the upstream cluster cannot elect a sidecar " +
 				"to bootstrap: set --bootstrap-expect to the number of sidecars that start together " +

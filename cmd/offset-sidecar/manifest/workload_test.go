@@ -64,9 +64,6 @@ func TestPodsThatCanOverlapJoinEachOther(t *testing.T) {
 			expect(t, all["Service j-sidecars"].at("spec", "selector"), "map[offset-sidecar/cluster:j]")
 		}
 	}
-	if out := generate(t, cronJob(""), "--upstream-offsets", "off"); !strings.Contains(out, "--bootstrap-expect=1") {
-		t.Errorf("without an arbiter, a run must bootstrap alone:\n%s", out)
-	}
 }
 
 func TestCanarySharesTheSidecarCluster(t *testing.T) {
