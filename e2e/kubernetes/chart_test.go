@@ -144,11 +144,13 @@ func TestChartRedirectsAndSharesNothingOnAGuess(t *testing.T) {
 	label := "offset-sidecar/cluster: " + a.name
 
 	spec, err := a.admit(label, `{containers: [{name: a, image: i, envFrom: [{secretRef: {name: s}}], env: [
-  {name: KAFKA_BROKERS, value: "kafka-staging:9092"},
+  {name: KAFKA_BROKERS, value: "kafka-staging:9092"}, {name: KAFKA_SECURITY_PROTOCOL, value: SASL_SSL},
   {name: KAFKA_BOOTSTRAP_SERVERS, valueFrom: {secretKeyRef: {name: s, key: k}}}]}]}`)
 	check(t, err)
 	if env := fmt.Sprint(spec.Containers[0]["env"]); strings.Contains(env, "127.0.0.1") {
 		t.Errorf("an address that may be another cluster's was replaced: %s", env)
+	} else if !strings.Contains(env, "SASL_SSL") {
+		t.Errorf("a container that still connects to the brokers has lost its protocol: %s", env)
 	}
 
 	_, err = a.admit(label, "{hostNetwork: true, containers: [{name: a, image: i}]}")
@@ -176,7 +178,7 @@ func TestChartNamesTheCauseOfBadInput(t *testing.T) {
 	} {
 		args := strings.Fields(flags)
 		_, err := a.try("", "helm", append([]string{args[0], "orders", examples + "/chart", "-n", a.namespace,
-			"--set", "upstream=" + upstream, "--set", "image=i,resources.limits.cpu=1"}, args[1:]...)...)
+			"--set", "upstream=" + upstream, "--set", "image=i,resources.limits.cpu=1,rewire.literal=true"}, args[1:]...)...)
 		if err == nil || !strings.Contains(strings.SplitN(err.Error(), "\n", 2)[1], want) {
 			t.Errorf("helm %s returned %v, want %q", flags, err, want)
 		}
@@ -289,10 +291,36 @@ func TestChartRendersForOtherPlatforms(t *testing.T) {
 		{"--set livenessProbe.enabled=true", "/livez?consumers", true},
 	} {
 		out, err := exec.Command("helm", append([]string{"template", "orders", examples + "/chart",
-			"--set", "upstream=kafka:9092,image=i,anchors.enabled=true,networkPolicy.defaultDeny=ingress,joinTokenSecret=token"},
+			"--set", "upstream=kafka:9092,image=i,rewire.literal=true,anchors.enabled=true,networkPolicy.defaultDeny=ingress,joinTokenSecret=token"},
 			strings.Fields(c.flags)...)...).Output()
 		if err != nil || strings.Contains(string(out), c.text) != c.want {
 			t.Errorf("helm template %s: error %v, want the presence of %q to be %v", c.flags, err, c.text, c.want)
+		}
+	}
+}
+
+func TestChartNeedsAChoiceOfRewiringAndAPlaceForPrivateOffsets(t *testing.T) {
+	const literal = "--set rewire.literal=true "
+	const private = literal + "--set extraArgs={--upstream-offsets=import} "
+	const fromSecret = `--set-json extraEnv=[{"name":"OFFSET_SIDECAR_UPSTREAM_OFFSETS","valueFrom":{"secretKeyRef":{}}}]`
+	for flags, want := range map[string]string{
+		"":                                     "Choose how to rewire",
+		"--set rewire.enabled=true":            "Choose how to rewire", // as after 'helm upgrade --reuse-values'
+		literal:                                "",
+		"--set rewire.enabled=false":           "",
+		"--set rewire.variables={BROKERS}":     "",
+		private:                                "only copy of the offsets",
+		private + "--set anchors.enabled=true": "",
+		private + "--set podsHaveVolume=true":  "",
+		literal + fromSecret:                   "cannot see --upstream-offsets",
+		literal + "--set extraArgs={--config=/c.yaml}":                           "cannot see --upstream-offsets",
+		literal + "--set extraArgs={--config=/c.yaml,--upstream-offsets=mirror}": "",
+	} {
+		out, err := exec.Command("helm", append([]string{"template", "orders", examples + "/chart",
+			"--set", "upstream=kafka:9092,image=i,networkPolicy.enabled=false,joinTokenSecret=token"},
+			strings.Fields(flags)...)...).CombinedOutput()
+		if (err == nil) != (want == "") || !strings.Contains(string(out), want) {
+			t.Errorf("helm template %s: got %v, want %q: %.300s", flags, err, want, out)
 		}
 	}
 }

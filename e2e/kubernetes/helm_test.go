@@ -16,7 +16,7 @@ func (a *app) helm(args ...string) {
 func (a *app) installChart(flags ...string) {
 	a.t.Helper()
 	a.helm(append([]string{"upgrade", "--install", a.name, examples + "/chart",
-		"--set", "upstream=" + upstream, "--set", "image=" + current.image}, flags...)...)
+		"--set", "upstream=" + upstream, "--set", "image=" + current.image, "--set", "rewire.literal=true"}, flags...)...)
 	a.t.Cleanup(func() { a.helm("uninstall", a.name, "--ignore-not-found") }) // its policies are cluster-scoped
 }
 

@@ -38,7 +38,7 @@ func TestChartMakesTheVolumeEvictableUnlessOffsetsArePrivate(t *testing.T) {
 	const annotation = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
 	a := newApp(t)
 	expect := func(annotations, want string) {
-		pod := fmt.Sprintf("{apiVersion: v1, kind: Pod, spec: {containers: [%s]}, "+
+		pod := fmt.Sprintf("{apiVersion: v1, kind: Pod, spec: {containers: [%s], volumes: [{name: offset-sidecar}]}, "+
 			"metadata: {name: p, labels: {offset-sidecar/cluster: %s}, annotations: {%s}}}",
 			a.container(), a.name, annotations)
 		wait.NoError(t, func() error {
@@ -56,7 +56,7 @@ func TestChartMakesTheVolumeEvictableUnlessOffsetsArePrivate(t *testing.T) {
 	expect(annotation+": cache", "cache,offset-sidecar")
 	expect(annotation+": offset-sidecar", "offset-sidecar")
 
-	a.installChart("--set", "checkImage=false", "--set-json", `extraArgs=["--upstream-offsets=mirror,test-*=off"]`)
+	a.installChart("--set", "checkImage=false,podsHaveVolume=true", "--set-json", `extraArgs=["--upstream-offsets=mirror,test-*=off"]`)
 	expect("", "")
 }
 

@@ -23,16 +23,20 @@ upstreamSecret: ""
 # unless this is set.
 joinTokenSecret: ""
 
-# Points the application's containers at the sidecar. The chart cannot see into ConfigMaps, Secrets or images.
+# Points the application's containers at the sidecar. The chart cannot see into ConfigMaps, Secrets or images, so it
+# fails until you set literal, addresses or variables, or turn this off.
+#
+# The upstream addresses are replaced in environment variables, commands and arguments, under any DNS name of their
+# Service. With upstreamSecret, the sidecar logs in for the application, so in a container that then has the sidecar's
+# address, a security.protocol in those places is replaced too if it uses SSL or SASL. The new protocol uses SSL if
+# extraArgs or extraEnv sets --listen-cert, and SASL if they set --client-acls=upstream. With neither, it is PLAINTEXT.
+# Set the protocol yourself if these settings come from --config, or if --client-acls comes from valueFrom. The chart
+# cannot tell which cluster a protocol is for: if a container also uses another secured cluster, turn rewiring off.
 rewire:
   enabled: true
-  # The upstream addresses are replaced in environment variables, commands and arguments, under any DNS name of their
-  # Service. With upstreamSecret, the sidecar logs in for the application, so a security.protocol in those places is
-  # replaced too if it uses SSL or SASL. The new protocol uses SSL if extraArgs or extraEnv sets --listen-cert, and SASL
-  # if they set --client-acls=upstream. With neither, it is PLAINTEXT. Set the protocol yourself if these settings come
-  # from --config, or if --client-acls comes from valueFrom. The chart cannot tell which cluster a protocol is for: if
-  # the application also uses another secured cluster, turn rewiring off.
-  # More broker addresses to replace:
+  # Says that the pod's own variables or arguments spell out an address of upstream.
+  literal: false
+  # More broker addresses that they spell out.
   addresses: []
   # These variables are replaced whatever their value or source, and added to containers that have envFrom. List the one
   # for the brokers if it comes from a ConfigMap or Secret, once you have checked that it names the cluster of upstream.
@@ -111,6 +115,11 @@ anchors:
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 1Gi}
+
+# The pods bring the sidecar's data volume, named offset-sidecar, as a StatefulSet does with a volumeClaimTemplate. The
+# chart then adds no emptyDir, and Kubernetes rejects a pod without that volume. The --upstream-offsets modes off and
+# import need this or anchors, because Kafka gets no copy of their offsets.
+podsHaveVolume: false
 
 # A PodMonitor for the Prometheus Operator.
 podMonitor:

@@ -206,18 +206,32 @@ context and the setting's name. As in the sidecar, flags override variables, and
 {{- toString $found | trimAll `"'` }}
 {{- end }}
 
+{{/* A CEL expression for whether a container, the first argument, has a variable or argument that matches the second. */}}
+{{- define "sidecar.hasAddress" -}}
+{{- $c := index . 0 }}{{ $address := index . 1 -}}
+({{ $c }}.?env.orValue([]).exists(v, has(v.value) && string(v.value).matches({{ $address }})) ||
+  {{- "" }} ({{ $c }}.?command.orValue([]) + {{ $c }}.?args.orValue([])).exists(word, string(word).matches({{ $address }})))
+{{- end }}
+
 {{/*
-A CEL expression for the new value of a variable or argument. It takes the chart's context, and expressions for the name
-(or the preceding flag) and the value. It replaces a whole list of addresses if one of them is a broker's.
+A CEL expression for the new value of a variable or argument that may be a security protocol. It takes the chart's
+context, and expressions for the name (or the preceding flag) and the value.
+*/}}
+{{- define "sidecar.protocol" -}}
+{{- $chart := index . 0 }}{{ $name := index . 1 }}{{ $value := printf "string(%s)" (index . 2) }}
+{{- $login := include "sidecar.setting" (list $chart "client-acls") | eq "upstream" | ternary "SASL_" "" }}
+{{- $protocol := include "sidecar.setting" (list $chart "listen-cert") | empty | ternary "PLAINTEXT" "SSL" | print $login -}}
+(string({{ $name }}) + "=" + {{ $value }}).matches(r'(?i:security[-_.]?protocol)=(SASL_PLAINTEXT|(SASL_)?SSL)$') ? {{ $value -}}
+  .replace("SASL_PLAINTEXT", "SSL").replace("SASL_SSL", "SSL").replace("SSL", "{{ $protocol }}") : {{ $value }}
+{{- end }}
+
+{{/*
+A CEL expression for the new value of a variable or argument. It takes the chart's context, and an expression for the
+value. It replaces a whole list of addresses if one of them is a broker's.
 */}}
 {{- define "sidecar.rewire" -}}
-{{- $chart := index . 0 }}{{ $name := index . 1 }}{{ $value := printf "string(%s)" (index . 2) }}
-{{- $address := `(\[[0-9a-fA-F:]+\]|\w[\w.-]*):[0-9]+` }}
-{{- $login := include "sidecar.setting" (list $chart "client-acls") | eq "upstream" | ternary "SASL_" "" }}
-{{- $protocol := include "sidecar.setting" (list $chart "listen-cert") | empty | ternary "PLAINTEXT" "SSL" | print $login }}
-{{- if $chart.Values.upstreamSecret -}}
-(string({{ $name }}) + "=" + {{ $value }}).matches(r'(?i:security[-_.]?protocol)=(SASL_PLAINTEXT|(SASL_)?SSL)$') ? {{ $value -}}
-  .replace("SASL_PLAINTEXT", "SSL").replace("SASL_SSL", "SSL").replace("SSL", "{{ $protocol }}") : {{ end -}}
+{{- $chart := index . 0 }}{{ $value := printf "string(%s)" (index . 1) }}
+{{- $address := `(\[[0-9a-fA-F:]+\]|\w[\w.-]*):[0-9]+` -}}
 ({{ $value }}.findAll(r'{{ $address }}(\s*,\s*([A-Z_]+://)?{{ $address }})*')
   {{- "" }}.filter(found, found.findAll(r'{{ $address }}').exists(one, one in {{ include "sidecar.brokers" $chart }}))
   {{- "" }}.map(found, {{ $value }}.replace(found, "{{ include "sidecar.address" $chart }}")) + [{{ $value }}])[0]
@@ -259,13 +273,4 @@ release never gains them by default. It never loses them either, and without clu
   {{- $hasThem := contains "endPort" (toJson $old.spec) }}
   {{- if or .Values.networkPolicy.portRanges $hasThem (not (include "sidecar.connected" .)) }}true{{ end }}
 {{- end }}
-{{- end }}
-
-{{/* "true" if the injected sidecars have a data volume, and Kafka is known to have a copy of every offset in it. */}}
-{{- define "sidecar.evictable" -}}
-{{- $modes := include "sidecar.setting" (list . "upstream-offsets") }}
-{{- $isPrivate := regexMatch `(?i)(^|[,=])\s*(off|import)\s*(,|$)` $modes }}
-{{- $mayBeInFile := and (not $modes) (include "sidecar.setting" (list . "config")) }}
-{{- $isUnknown := or $mayBeInFile (eq $modes "unknown") (contains "$(" $modes) }}
-{{- if not (or .Values.anchors.enabled $isPrivate $isUnknown) }}true{{ end }}
 {{- end }}

@@ -11,7 +11,7 @@
 {{- end }}
 {{- $sidecar := include "sidecar.address" . }}
 {{- $volumes := include "sidecar.volumes" . | fromJsonArray }}
-{{- if not .Values.anchors.enabled }}
+{{- if not (or .Values.anchors.enabled .Values.podsHaveVolume) }}
   {{- $volumes = prepend $volumes (dict "name" "offset-sidecar" "emptyDir" dict) }}
 {{- end }}
 {{- $pullSecrets := list }}
@@ -20,6 +20,7 @@
 {{- /* The sidecar's index among the init containers: the first after any mesh proxy, through which it connects. */}}
 {{- $meshProxies := toJson (list "istio-proxy" "linkerd-proxy" "kuma-sidecar" "consul-dataplane") }}
 {{- $index := printf "([0] + object.spec.?initContainers.orValue([]).transformList(k, p, p.name in %s, int(k) + 1)).max()" $meshProxies }}
+{{- $address := printf `r'(127\.0\.0\.1|localhost):%d'` (int .Values.ports.listen) }}
 {{- $path := printf `"/spec/initContainers/" + string(%s)` $index }}
 apiVersion: {{ $api }}
 kind: MutatingAdmissionPolicy
@@ -52,21 +53,37 @@ spec:
               c.?env.orValue([]).map(e,
                 e.name in {{ $variables }} ? dyn({"name": string(e.name), "value": "{{ $sidecar }}"}) :
                 !has(e.value) ? dyn(e) :
-                dyn({"name": string(e.name), "value": {{ include "sidecar.rewire" (list $ "e.name" "e.value") }}})) +
+                dyn({"name": string(e.name), "value": {{ include "sidecar.rewire" (list $ "e.value") }}})) +
               {{ $variables }}.filter(name, has(c.envFrom) && !c.?env.orValue([]).exists(e, e.name == name))
                 .map(name, dyn({"name": string(name), "value": "{{ $sidecar }}"}))})
           {{- range $field := list "command" "args" }} +
           object.spec.?{{ $list }}.orValue([]).transformList(i, c, {{ $startsLater }}has(c.{{ $field }}),
             JSONPatch{op: "add", path: "/spec/{{ $list }}/" + string(i) + "/{{ $field }}", value:
-              c.{{ $field }}.transformList(j, arg,
-                {{ include "sidecar.rewire" (list $ (printf `(j > 0 ? c.%s[j - 1] : "")` $field) "arg") }})})
+              c.{{ $field }}.map(arg,
+                {{ include "sidecar.rewire" (list $ "arg") }})})
           {{- end }}
+    {{- if $.Values.upstreamSecret }}
+    {{- $isRewired := print $startsLater (include "sidecar.hasAddress" (list "c" $address)) }}
+    # The sidecar logs in for the {{ $list }} that now have its address. Any other still connects to a broker.
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: |
+          object.spec.?{{ $list }}.orValue([]).transformList(i, c, has(c.env) && {{ $isRewired }},
+            JSONPatch{op: "add", path: "/spec/{{ $list }}/" + string(i) + "/env", value:
+              c.env.map(e, !has(e.value) ? dyn(e) :
+                dyn({"name": string(e.name), "value": {{ include "sidecar.protocol" (list $ "e.name" "e.value") }}}))})
+          {{- range $field := list "command" "args" }} +
+          object.spec.?{{ $list }}.orValue([]).transformList(i, c, has(c.{{ $field }}) && {{ $isRewired }},
+            JSONPatch{op: "add", path: "/spec/{{ $list }}/" + string(i) + "/{{ $field }}", value:
+              c.{{ $field }}.transformList(j, arg,
+                {{ include "sidecar.protocol" (list $ (printf `(j > 0 ? c.%s[j - 1] : "")` $field) "arg") }})})
+          {{- end }}
+    {{- end }}
     {{- end }}
     {{- end }}
     {{- if (.Values.livenessProbe).enabled }}
     {{- $get := dict "path" "/livez?consumers" "port" (int .Values.ports.http) }}
     {{- $probe := dict "httpGet" $get "periodSeconds" 10 "timeoutSeconds" 5 "failureThreshold" 7 }}
-    {{- $address := printf `r'(127\.0\.0\.1|localhost):%d'` (int .Values.ports.listen) }}
     {{- $applications := printf "object.spec.containers.filter(a, !(a.name in %s))" $meshProxies }}
     {{- $named := `string(object.metadata.?annotations[?"offset-sidecar/consumers"].orValue(""))` }}
     # Add the liveness probe to the containers in the annotation, or else to those that have the sidecar's address, or
@@ -74,9 +91,7 @@ spec:
     - patchType: JSONPatch
       jsonPatch:
         expression: |
-          [{{ $applications }}.filter(a,
-            a.?env.orValue([]).exists(e, has(e.value) && string(e.value).matches({{ $address }})) ||
-            (a.?command.orValue([]) + a.?args.orValue([])).exists(arg, string(arg).matches({{ $address }})))
+          [{{ $applications }}.filter(a, {{ include "sidecar.hasAddress" (list "a" $address) }})
           ].map(clients, object.spec.containers.transformList(i, c,
             !has(c.livenessProbe) && (
               {{ $named }} != "" ?
@@ -107,7 +122,7 @@ spec:
           has(object.spec.securityContext) && has(object.spec.securityContext.runAsUser) &&
           object.spec.securityContext.runAsUser < 1000000000 ?
             [JSONPatch{op: "add", path: {{ $path }} + "/securityContext/runAsUser", value: 65532}] : []
-    {{- if include "sidecar.evictable" . }}
+    {{- if not (or .Values.anchors.enabled .Values.podsHaveVolume) }}
     {{- $annotation := "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" }}
     # Let cluster-autoscaler remove the pod's node in spite of the data volume.
     - patchType: JSONPatch

@@ -17,6 +17,19 @@
 {{- if not .Values.image }}
   {{- fail "image is missing: build and push the image, then --set image=REGISTRY/offset-sidecar:TAG" }}
 {{- end }}
+{{- if and .Values.rewire.enabled (not (or .Values.rewire.variables .Values.rewire.addresses .Values.rewire.literal)) }}
+  {{- fail (printf "the chart cannot see where the application gets its brokers, and an application that keeps them bypasses its sidecar. Choose how to rewire it: if they come from a ConfigMap or Secret, name their variable, as in --set 'rewire.variables={KAFKA_BOOTSTRAP_SERVERS}'; if the pod's own env or args spell out an address of upstream, --set rewire.literal=true; if you point it at %s yourself, --set rewire.enabled=false" (include "sidecar.address" .)) }}
+{{- end }}
+{{- if not (or .Values.anchors.enabled .Values.podsHaveVolume) }}
+  {{- $modes := include "sidecar.setting" (list . "upstream-offsets") }}
+  {{- $mayBeInFile := and (not $modes) (include "sidecar.setting" (list . "config")) }}
+  {{- $storage := "--set anchors.enabled=true. Or, if the pods are those of a StatefulSet with a volumeClaimTemplate named offset-sidecar, --set podsHaveVolume=true. If pods have such offsets on an emptyDir now, save them with 'groups export' first, and restore them with 'groups import'" }}
+  {{- if regexMatch `(?i)(^|[,=])\s*(off|import)\s*(,|$)` $modes }}
+    {{- fail (print "with the --upstream-offsets modes off and import, the only copy of the offsets would be on an emptyDir, and be lost when a deploy or an autoscaler replaces all pods. Remove those modes, so that Kafka has a copy, or " $storage) }}
+  {{- else if or $mayBeInFile (eq $modes "unknown") (contains "$(" $modes) }}
+    {{- fail (print "the chart cannot see --upstream-offsets, whose modes off and import would put the only copy of the offsets on an emptyDir. Spell its value out in extraArgs, as in --upstream-offsets=mirror, or " $storage) }}
+  {{- end }}
+{{- end }}
 {{- if include "sidecar.connected" . }}
   {{- range $value, $key := dict "joinTokenSecret" "join-token" "upstreamSecret" "client.properties" }}
     {{- with get $.Values $value }}
