@@ -81,4 +81,9 @@ func TestChildGetsNoneOfTheSidecarsSecrets(t *testing.T) {
 	if strings.Contains(stdout, "hunter2") || strings.Contains(stdout, login) {
 		t.Error("the child has got a secret, or the login's file")
 	}
+
+	const withheld = "KAFKA_PASSWORD,OFFSET_SIDECAR_JOIN_TOKEN,OFFSET_SIDECAR_UPSTREAM_CONFIG"
+	if !strings.Contains(stderr, withheld) || strings.Contains(stderr, "hunter2") {
+		t.Errorf("want the names %s, and no value, in the log:\n%s", withheld, stderr)
+	}
 }

@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -72,6 +74,11 @@ func (c *Command) start(s *Sidecar) error {
 	for _, name := range settings.BootstrapEnvVars {
 		c.Env = append(c.Env, name+"="+settings.DialAddr(s.Addr()))
 	}
+	if names := missingNames(os.Environ(), c.Env); len(names) > 0 {
+		s.logger.Info("variables are withheld from the command", "names", strings.Join(names, ","),
+			"hint", "if the command needs one of them, give it or the sidecar a variable with another name")
+	}
+
 	// The terminal sends signals such as Ctrl-C to the whole foreground group. In the background, the child gets its
 	// own process group so that it receives each signal only once, from us.
 	c.foreground = inForeground()
@@ -90,6 +97,18 @@ func (c *Command) start(s *Sidecar) error {
 	go c.wait()
 	go c.forwardSignals(signals)
 	return nil
+}
+
+// missingNames returns the sorted names of the variables that environ has, and child lacks.
+func missingNames(environ, child []string) (names []string) {
+	for _, variable := range environ {
+		name, _, _ := strings.Cut(variable, "=")
+		if !slices.ContainsFunc(child, func(other string) bool { return strings.HasPrefix(other, name+"=") }) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // inForeground reports whether this process is in the terminal's foreground process group.
