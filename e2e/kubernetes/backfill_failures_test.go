@@ -124,6 +124,28 @@ func TestBackfillJobNamesACrashAndWhatIsLeft(t *testing.T) {
 	}
 }
 
+func TestBackfillJobIsNotDoneIfItsApplicationEndsBadly(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	ranges := a.writtenRanges(a.namespace, 100)
+	job := a.startFaultyBackfill(ranges, "-on-term=fail", "--parts=1", "--trust-commits")
+	_, err := a.waitJob(job)
+	check(t, containsAll(fmt.Sprint(err), "container app did not end cleanly (exit status 1)", "--accept-any-exit"))
+	a.run("", current.path, "wait-job", job, "-n", a.namespace, "--accept-any-exit")
+
+	dir := t.TempDir()
+	_, err = a.jobCommand(job, "If the Job fails", dir)
+	check(t, containsAll(fmt.Sprint(err), "Saved the unfinished parts"))
+	rest, err := os.ReadFile(dir + "/rest.json")
+	check(t, err)
+	if a.countOffsets(string(rest)) != a.countOffsets(ranges) {
+		t.Errorf("the file of the unfinished parts lacks offsets:\n%s", rest)
+	}
+	if !a.backfillSucceeds(a.startBackfill(a.deployment(), string(rest), "--upstream", upstream, "--image", current.image)) {
+		t.Error("the Job of an application that ends cleanly has failed")
+	}
+}
+
 // The API server rejects these fields in a native sidecar.
 func TestBackfillJobIsAcceptedWithAResizePolicy(t *testing.T) {
 	a := newApp(t)

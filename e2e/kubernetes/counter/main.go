@@ -31,7 +31,7 @@ func main() {
 	duration := flag.Duration("for", 0, "exit this long after the first record; 0 means never")
 	session := flag.Duration("session-timeout", 45*time.Second, "the group's session timeout")
 	rebalance := flag.Duration("rebalance-timeout", time.Minute, "the group's rebalance timeout")
-	onTerm := flag.String("on-term", "leave", "what to do on SIGTERM: leave, exit or ignore")
+	onTerm := flag.String("on-term", "leave", "what to do on SIGTERM: leave, exit, fail or ignore")
 	crashAfter := flag.Int("crash-after", 0, "exit with 1, without a commit, after this many records; 0 means never")
 	isFixed := flag.Bool("fixed-brokers", false, "ignore the variable, as if the brokers' address were in the image")
 	flag.Parse()
@@ -74,6 +74,9 @@ func main() {
 	defer stop()
 	if *onTerm == "ignore" {
 		signal.Ignore(syscall.SIGTERM)
+	}
+	if *onTerm == "fail" {
+		defer log.Fatal("cannot flush")
 	}
 	hang, slow := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(hang, syscall.SIGUSR1)

@@ -23,11 +23,13 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.StringFlag{Name: "namespace", Aliases: []string{"n"}, Usage: "`NAMESPACE` of the Job", DefaultText: "kubectl's"},
 		&cli.StringFlag{Name: "context", Usage: "`NAME` of the context in kubectl's configuration", DefaultText: "the current one"},
 		&cli.StringFlag{Name: "unfinished", Usage: "if a Job by offset fails, write its unfinished parts to the range file `FILE`"},
+		&cli.BoolFlag{Name: "accept-any-exit", Usage: "count a part as done however the application ends after SIGTERM"},
 	}
 	c := p.NewCommand("wait-job [NAME]", "wait for a Job from 'manifest --backfill', and print its result and the next step",
 		run, flags, subcommand.OutputFlag)
 	c.Description = "It needs kubectl, and changes nothing. It can be repeated, also after the Job has ended.\n" +
-		"Exit codes: 0 the Job is complete, 1 it has failed or cannot be read, 2 invalid usage."
+		"Exit codes: 0 the Job is complete, and the application has ended cleanly in every part, which Kubernetes\n" +
+		"does not check; 1 that is not so, or the Job cannot be read; 2 invalid usage."
 	return c
 }
 
@@ -37,11 +39,12 @@ type waiter struct {
 	invocation *subcommand.Invocation
 	job        *object
 	printed    map[string]bool
+	ends       map[string]string // by part, why its application has not ended cleanly, or ""
 	result     result
 }
 
 func run(c *subcommand.Invocation) error {
-	w := &waiter{kubectl: &kubectl{environ: c.Environ()}, invocation: c, printed: map[string]bool{}}
+	w := &waiter{kubectl: &kubectl{environ: c.Environ()}, invocation: c, printed: map[string]bool{}, ends: map[string]string{}}
 	return c.Report(&w.result, false, w.wait)
 }
 
@@ -58,7 +61,9 @@ func (w *waiter) wait() error {
 
 	for w.job.condition("Complete") == nil && w.job.condition("Failed") == nil {
 		w.printOnce(w.describeProgress())
-		w.reportLostNodes(ctx)
+		pods, _ := w.podsOf(ctx, w.job) // after an error, the next round reads them
+		w.noteEnds(pods)
+		w.reportLostNodes(ctx, pods)
 		if !sleep.For(ctx, pollInterval) {
 			return errors.New("interrupted; the Job continues")
 		}

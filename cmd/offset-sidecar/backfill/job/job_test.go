@@ -49,12 +49,36 @@ func (c *cluster) set(name, content string) {
 func (c *cluster) setJob(split, status string) {
 	c.set("job", fmt.Sprintf(`{"kind": "Job", "metadata": {"name": "j", "labels": {%q: "j"}}, "status": {%s},
 		"spec": {"completions": 4, "template": {"spec": {"initContainers": [
-			{"name": "offset-sidecar-check", "args": ["--parts=4", "--upstream=kafka:9092", %q]}]}}}}`, label, status, split))
+			{"name": "offset-sidecar-check", "args": ["--parts=4", "--upstream=kafka:9092", %q]},
+			{"name": "offset-sidecar"}, {"name": "offset-sidecar-guard"}, {"name": "helper"}, {"name": "app"}]}}}}`, label, status, split))
 }
 
 func (c *cluster) setPod(metadata, status string) {
 	c.set("pods", fmt.Sprintf(`{"kind": "List", "items": [{"spec": {"nodeName": "n1"}, "status": {%s},
 		"metadata": {%s "annotations": {"batch.kubernetes.io/job-completion-index": "1"}}}]}`, status, metadata))
+}
+
+// setEnds gives each part a pod that has succeeded, whose container app has the given status. "" stands for no pod.
+func (c *cluster) setEnds(statuses ...string) {
+	var pods []string
+	for index, status := range statuses {
+		if status != "" {
+			pods = append(pods, fmt.Sprintf(`{
+				"metadata": {"name": "j-%d", "annotations": {"batch.kubernetes.io/job-completion-index": "%[1]d"}},
+				"status": {"phase": "Succeeded", "containerStatuses": [{"name": "offset-sidecar-wait",
+					"state": {"terminated": {"finishedAt": "2030-01-01T00:00:10Z"}}}],
+				"initContainerStatuses": [{"name": "injected", %s}, {"name": "helper", %s}, {"name": "app", %s}]}}`,
+				index, exited(1), exited(0), status))
+		}
+	}
+	c.set("pods", `{"kind": "List", "items": [`+strings.Join(pods, ",")+`]}`)
+}
+
+func exited(code int) string { return fmt.Sprintf(`"state": {"terminated": {"exitCode": %d}}`, code) }
+
+// restarted is the status of a container that has crashed at some second, and then ended cleanly.
+func restarted(second int) string {
+	return fmt.Sprintf(`%s, "lastState": {"terminated": {"exitCode": 1, "finishedAt": "2030-01-01T00:00:%02dZ"}}`, exited(0), second)
 }
 
 func (c *cluster) waitJob(flags ...string) int {
@@ -86,11 +110,53 @@ func TestOnlyACompleteJobByKeyGetsTheCommandThatMovesTheGroup(t *testing.T) {
 		"state": {"terminated": {"exitCode": 4, "message": "running\noffset-sidecar: group billing has members\n"}}}]`)
 	c.expect(c.waitJob(), 1, "Part 1: group billing has members\n")
 	c.setJob(byOffset, complete)
+	c.setEnds(exited(0), exited(143), restarted(1), exited(0))
 	c.expect(c.waitJob(), 0, "Complete")
 	cmdtest.AssertLacks(t, c.out.String(), "advance")
 
 	c.setJob(byKey, complete)
 	c.expect(c.waitJob(), 0, "groups advance billing orders:0:10-49 --bootstrap kafka:9092 --execute\n")
+}
+
+func TestPartIsDoneOnlyIfItsApplicationHasEndedCleanly(t *testing.T) {
+	for status, want := range map[string]string{
+		exited(1):                  "container app did not end cleanly (exit status 1)",
+		exited(137):                "terminationGracePeriodSeconds",
+		restarted(10):              "exit status 1",
+		`"state": {"running": {}}`: "does not show how",
+		"":                         "pod is gone",
+	} {
+		c := newCluster(t)
+		c.setEnds(exited(0), exited(0), status, exited(0))
+		c.setJob(byKey, complete)
+		c.expect(c.waitJob(), 1, want)
+		c.expect(1, 1, "neither skips a record")
+		c.expect(1, 1, "--accept-any-exit")
+		cmdtest.AssertLacks(t, c.out.String(), "advance")
+		cmdtest.AssertLacks(t, c.out.String(), "Complete:")
+
+		c.setJob(byOffset, complete)
+		c.expect(c.waitJob("--unfinished", filepath.Join(t.TempDir(), "rest.json")), 1, "rest.json: orders-0 offsets 30 to 39.")
+
+		c.expect(c.waitJob("--accept-any-exit"), 0, "Complete:")
+		c.setJob("--accept-any-exit=true", complete)
+		c.expect(c.waitJob(), 0, "Complete:")
+	}
+}
+
+// Kubernetes deletes a finished pod with its node, which an autoscaler may remove while other parts run.
+func TestEndOfAPartIsRememberedAfterItsPodIsGone(t *testing.T) {
+	c := newCluster(t)
+	c.set("kubectl", fmt.Sprintf("#!/bin/sh\ncd %s\ncat ${2%%%%/*}\n[ $2 != pods ] || : >seen\n", c.dir))
+	c.setJob(byOffset, `"active": 1`)
+	c.setEnds(exited(0), exited(0), exited(0))
+	code := make(chan int)
+	go func() { code <- c.waitJob() }()
+	wait.NoError(t, func() error { return os.Remove(filepath.Join(c.dir, "seen")) })
+
+	c.setEnds("", "", "", exited(0))
+	c.setJob(byOffset, complete)
+	c.expect(<-code, 0, "Complete:")
 }
 
 func TestSeeksComeFromTheLogAndFollowTheDeletion(t *testing.T) {
@@ -111,11 +177,12 @@ func TestSeeksComeFromTheLogAndFollowTheDeletion(t *testing.T) {
 func TestUnfinishedPartsOfAJobByOffsetAreSaved(t *testing.T) {
 	c := newCluster(t)
 	c.setJob(byOffset, failed)
+	c.setEnds(exited(0), "", exited(0), exited(1))
 	path := filepath.Join(t.TempDir(), "rest.json")
 	c.expect(c.waitJob("--unfinished", path), 1, "has failed")
 
 	file, err := rangefile.Read(path)
-	if want := (rangefile.Ranges{{Topic: "orders", Start: 20, Stop: 30}}); err != nil || !slices.Equal(file.Ranges, want) {
+	if want := (rangefile.Ranges{{Topic: "orders", Start: 20, Stop: 30}, {Topic: "orders", Start: 40, Stop: 50}}); err != nil || !slices.Equal(file.Ranges, want) {
 		t.Errorf("got %v (%v), want %v", file.Ranges, err, want)
 	}
 }

@@ -48,13 +48,14 @@ type object struct {
 type condition struct{ Type, Status, Reason, Message string }
 
 type containerStatus struct {
-	Name  string
-	State struct {
-		Terminated struct {
-			ExitCode int
-			Message  string
-		}
-	}
+	Name             string
+	State, LastState struct{ Terminated *termination }
+}
+
+type termination struct {
+	ExitCode   int
+	Message    string
+	FinishedAt time.Time
 }
 
 // condition returns the condition of a type if it is true, and otherwise nil.

@@ -17,9 +17,8 @@ const overdueAfter = time.Minute
 
 const outOfService = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
 
-// reportLostNodes prints each part that waits for its node, and what frees it. After an error, the next call does.
-func (w *waiter) reportLostNodes(ctx context.Context) {
-	pods, _ := w.podsOf(ctx, w.job)
+// reportLostNodes prints each part that waits for its node, and what frees it.
+func (w *waiter) reportLostNodes(ctx context.Context, pods []object) {
 	pods = slices.DeleteFunc(pods, func(pod object) bool {
 		hasEnded := pod.Status.Phase == "Succeeded" || pod.Status.Phase == "Failed"
 

@@ -20,18 +20,32 @@ type result struct {
 	subcommand.Outcome
 	Job        string           `json:"job"`                  // The Job's name.
 	ByKey      bool             `json:"by_key"`               // Whether its work is split by key.
-	Complete   bool             `json:"complete"`             // Whether every record was delivered and committed.
+	Complete   bool             `json:"complete"`             // Whether every record was delivered and committed, and the application ended cleanly.
 	Failures   []string         `json:"failures"`             // Why each unfinished part has failed.
 	Unfinished []rangefile.Span `json:"unfinished,omitempty"` // The offsets that --unfinished has saved.
 }
 
-// reportResult prints the next step after a Job that has ended. It returns an error if the Job has failed.
+// reportResult prints the next step after a Job that has ended. It returns an error unless every part is done.
 func (w *waiter) reportResult(ctx context.Context) error {
 	_, isByKey := w.job.workerFlag("by-key")
-	failed := w.job.condition("Failed")
 	w.result.ByKey = isByKey
-	w.result.Complete = failed == nil
-	if failed == nil {
+	pods, err := w.podsOf(ctx, w.job)
+	if err != nil {
+		return fmt.Errorf("the Job %s has ended, but its result is in its pods: %w", w.job.Metadata.Name, err)
+	}
+	w.noteEnds(pods)
+	w.printCauses(ctx, pods)
+	doubtful := w.printDoubts()
+
+	switch failed := w.job.condition("Failed"); {
+	case failed != nil:
+		err = fmt.Errorf("the Job %s has failed (%s): %s", w.job.Metadata.Name, failed.Reason, failed.Message)
+	case doubtful > 0:
+		err = fmt.Errorf("the Job %s has failed (although Kubernetes shows it as complete): everything was committed, but "+
+			"the last work of %s may be lost. If you know that it is not, as of an application that always ends like "+
+			"that, add --accept-any-exit", w.job.Metadata.Name, phrase.Quantity(doubtful, "part"))
+	default:
+		w.result.Complete = true
 		fmt.Fprintf(w.invocation.Stdout, "Complete: every record of Job %s was delivered and committed.\n", w.job.Metadata.Name)
 		if isByKey {
 			return w.printAdvance(ctx)
@@ -39,8 +53,6 @@ func (w *waiter) reportResult(ctx context.Context) error {
 		return nil
 	}
 
-	w.printCauses(ctx)
-	err := fmt.Errorf("the Job %s has failed (%s): %s", w.job.Metadata.Name, failed.Reason, failed.Message)
 	switch {
 	case isByKey:
 		return fmt.Errorf("%w\nIt has not moved the group. First delete it, because a copy may still be at work:\n  %s\n"+
@@ -96,11 +108,7 @@ func (w *waiter) printAdvance(ctx context.Context) error {
 }
 
 // printCauses prints the last words of the Job's own containers that have failed, or else why Kubernetes has ended the pod.
-func (w *waiter) printCauses(ctx context.Context) {
-	pods, err := w.podsOf(ctx, w.job)
-	if err != nil {
-		w.printOnce(fmt.Sprint("Warning: ", err))
-	}
+func (w *waiter) printCauses(ctx context.Context, pods []object) {
 	for _, pod := range pods {
 		if pod.Status.Phase != "Failed" || w.isComplete(pod.part()) {
 			continue
@@ -108,16 +116,32 @@ func (w *waiter) printCauses(ctx context.Context) {
 		cause := cmp.Or(pod.Status.Message, "see 'kubectl describe pod "+pod.Metadata.Name+"'")
 		for _, container := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 			end := container.State.Terminated
-			if strings.HasPrefix(container.Name, "offset-sidecar-") && end.ExitCode != 0 {
+			if strings.HasPrefix(container.Name, "offset-sidecar-") && end != nil && end.ExitCode != 0 {
 				cause = cmp.Or(w.lastWords(ctx, pod.Metadata.Name, container), cause)
 			}
 		}
-		failure := fmt.Sprintf("Part %s: %s", pod.part(), cause)
-		if !w.printed[failure] {
-			w.result.Failures = append(w.result.Failures, failure)
-		}
-		w.printOnce(failure)
+		w.printFailure(pod.part(), cause)
 	}
+}
+
+// printDoubts prints the completed parts that may have lost their last work, and returns their number.
+func (w *waiter) printDoubts() (count int) {
+	for index := range w.job.Spec.Completions {
+		part := strconv.Itoa(index)
+		if doubt := w.doubtAbout(part); doubt != "" && w.isComplete(part) {
+			w.printFailure(part, doubt)
+			count++
+		}
+	}
+	return count
+}
+
+func (w *waiter) printFailure(part, cause string) {
+	failure := fmt.Sprintf("Part %s: %s", part, cause)
+	if !w.printed[failure] {
+		w.result.Failures = append(w.result.Failures, failure)
+	}
+	w.printOnce(failure)
 }
 
 // errorPrefix starts the error with which one of the Job's own containers ends.
@@ -146,8 +170,11 @@ func lastError(output string) string {
 	return strings.TrimSpace(output)
 }
 
-// isComplete reports whether a part is in the Job's list of completed indexes, such as "1,3-5".
+// isComplete reports whether Kubernetes counts a part as completed. Its list of those is like "1,3-5".
 func (w *waiter) isComplete(part string) bool {
+	if w.job.condition("Complete") != nil {
+		return true
+	}
 	index, err := strconv.Atoi(part)
 	for interval := range strings.SplitSeq(w.job.Status.CompletedIndexes, ",") {
 		firstText, lastText, _ := strings.Cut(interval, "-")
@@ -174,7 +201,7 @@ func (w *waiter) saveUnfinished(ctx context.Context, path string) error {
 
 	var unfinished rangefile.Ranges
 	for index, ranges := range file.Ranges.Slice(count) {
-		if !w.isComplete(strconv.Itoa(index)) {
+		if part := strconv.Itoa(index); !w.isComplete(part) || w.doubtAbout(part) != "" {
 			unfinished = unfinished.Union(ranges)
 		}
 	}

@@ -106,6 +106,6 @@ func printStatus(w io.Writer, status, previous Status) {
 	fmt.Fprintf(w, "%s: %d of %d offsets committed, %d delivered\n",
 		status.Phase, status.Committed, status.Total, status.Delivered)
 	if status.Phase == part.Done {
-		fmt.Fprintln(w, "Not checked: how the application ends.")
+		fmt.Fprintln(w, "Kubernetes now stops the application. Only 'wait-job' checks how that ends.")
 	}
 }
