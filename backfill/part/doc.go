@@ -26,6 +26,8 @@
 // A partition whose range is delivered is left out of the fetches that the broker gets. So it needs no pause of its
 // own, and the group rebalances only once, at the end. The rate limit works in the same way (rate.go).
 //
+// A part by offset fails before it delivers a record with a key, unless any order is accepted (keyless.go).
+//
 // A part by key scans all ranges, and delivers only the records of its keys (keys.go). It delivers only while production
 // is known to stand still, and is done only if that still held after the application's last work (order.go).
 //

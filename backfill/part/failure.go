@@ -27,6 +27,7 @@ const (
 	Skipped     Cause = "skipped"     // the application has chosen its own position
 	BadRange    Cause = "bad_range"   // the file does not match the upstream cluster
 	Unordered   Cause = "unordered"   // production does not stand still for a backfill by key
+	Keyed       Cause = "keyed"       // a split by offset has met a record with a key
 	NoOffset    Cause = "no_offset"   // by key, the application reads a topic whose backlog is unknown
 	OtherGroup  Cause = "other_group" // the application may need records that another of its groups would not get
 	Unwatchable Cause = "unwatchable" // the application cannot be seen to go quiet

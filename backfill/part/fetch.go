@@ -143,7 +143,7 @@ func (m *Machine) withholds(fetch *Fetch, c *cursor, offset int64) bool {
 	if !m.sawJoin || m.phase.IsFinal() || m.limiter.debt(fetch.sentAt) > 0 || m.awaitsCheck(fetch.sentAt) {
 		return true
 	}
-	if m.awaitsProcesses() || m.holdsSecondRecord() || m.phase == Resting {
+	if m.awaitsProcesses() || m.awaitsFirstCheck() || m.holdsSecondRecord() || m.phase == Resting {
 		return true
 	}
 	hasEverything := c.isDelivered && offset >= min(c.next, c.limit)
@@ -350,6 +350,7 @@ func (m *Machine) deliverFinalBatch(now time.Time, fetch *Fetch, c *cursor, b ba
 
 // deliverBatch records that the application gets a batch, of which it reads the offsets from first on.
 func (m *Machine) deliverBatch(now time.Time, fetch *Fetch, c *cursor, b batch.Batch, first int64) {
+	m.refuseKeys(c, b, first)
 	m.hasDelivered = true
 	if !b.IsMarker && !b.IsAborted {
 		if last, found := m.decoder.LastOffset(b, first, c.Stop); found {

@@ -23,8 +23,8 @@ func TestLastBatchIsCutAtTheStopInEveryCodec(t *testing.T) {
 }
 
 func TestCorruptBatchGetsNoNewChecksum(t *testing.T) {
-	h := joined(t, 0, 5, usual)
-	h.log[0][67]++ // in the first key
+	h := joined(t, 0, 5, anyOrder)
+	h.log[0][67]++ // in the first value
 	h.expectFetch(0)
 	h.commit(0)
 	h.expectPhase(Reading)

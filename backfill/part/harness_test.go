@@ -103,8 +103,12 @@ const (
 
 // encode returns a batch that covers the offsets from first to last, and has records at some of them.
 func encode(attributes int16, first, last int64, offsets ...int64) []byte {
-	// The key is that of an abort marker.
-	return encodeWith(func(int64) kmsg.Record { return kmsg.Record{Key: make([]byte, 4)} }, attributes, first, last, offsets...)
+	record := kmsg.Record{Value: make([]byte, 4)}
+	if attributes&marker == marker {
+		// The key is that of an abort marker.
+		record = kmsg.Record{Key: make([]byte, 4)}
+	}
+	return encodeWith(func(int64) kmsg.Record { return record }, attributes, first, last, offsets...)
 }
 
 func encodeWith(content func(offset int64) kmsg.Record, attributes int16, first, last int64, offsets ...int64) []byte {

@@ -32,6 +32,7 @@ type Options struct {
 	AcceptLastOffset bool
 	AcceptAnyExit    bool
 	TrustCommits     bool
+	AnyOrder         bool     // a split by offset may deliver records with keys
 	ReadGroups       []string // patterns of the other groups that are not paused
 	PauseOtherGroups bool     // the remaining ones may go without the records of topics outside the file
 }

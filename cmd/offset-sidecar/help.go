@@ -132,8 +132,9 @@ offset-sidecar recover --data-dir DIR --execute`,
 // it with phrase.SeeHelp.
 var advice = map[string]string{
 	"backfill": `
-Without --by-key, an old record can be processed after a newer one with the same key. With it, each key stays in
-order. Stop the group's consumers for that. The group moves last, so starting them again never skips a record.
+Without --by-key, an old record can be processed after a newer one with the same key, so records with keys need
+--any-order. With --by-key, each key stays in order. Stop the group's consumers for that.
+The group moves last, so starting them again never skips a record.
 A failure repeats records. Do not backfill an application that ignores offsets below the highest that it has
 stored: it would drop records.
 

@@ -111,7 +111,7 @@ func compactedScene(t *testing.T) *scene {
 func TestEveryClientFinishesCompactedRanges(t *testing.T) {
 	s := compactedScene(t)
 	refused := s.command(nil, "backfill", s.path, "--upstream", s.kafka.Addrs(), "--execute", "--", "/bin/true")
-	s.expect(refused, 1, "is compacted", "--force")
+	s.expect(refused, 1, "has records with keys", "--any-order")
 	forEachClient(s, func(s *scene, app *exec.Cmd) { s.expectExact(s.start(app, "--retries", "0")) })
 }
 

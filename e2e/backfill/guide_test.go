@@ -45,9 +45,12 @@ func (s *scene) followGuide(heading string, more map[string]string, replacements
 	}
 	cmd := exec.Command("sh", "-ec", script)
 	cmd.Dir = dir
-	cmd.Env = append(app.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
+	cmd.Env = slices.Concat(app.Environ(), noLocalSidecar, []string{"PATH=" + dir + ":" + os.Getenv("PATH")})
 	return rig.StartBackground(s.T, "guide", cmd)
 }
+
+// inAnyOrder is the replacement for a split by offset of records with keys.
+var inAnyOrder = []string{"--execute", "--any-order --execute"}
 
 func TestRehearsalProcessesAHundredRecordsOfEachPartition(t *testing.T) {
 	t.Parallel()
@@ -56,7 +59,7 @@ func TestRehearsalProcessesAHundredRecordsOfEachPartition(t *testing.T) {
 		s.produce(partition, values(300))
 		s.addRange(partition, 20, 300)
 	}
-	p := s.followGuide("Rehearsing", map[string]string{})
+	p := s.followGuide("Rehearsing", map[string]string{}, inAnyOrder...)
 
 	s.ranges = s.ranges.First(100)
 	s.expectExact(p, "Done: 200 offsets", "only a rehearsal")
@@ -67,7 +70,7 @@ func TestRecordThatIsLeftOutCrashesNothing(t *testing.T) {
 	s := newScene(t, rig.SharedLiveKafka(t), 1)
 	s.produce(0, slices.Concat(values(17), []string{"crash"}, values(22)))
 	s.addRange(0, 10, 40)
-	p := s.followGuide("Leaving out a record", map[string]string{})
+	p := s.followGuide("Leaving out a record", map[string]string{}, inAnyOrder...)
 
 	s.ranges = s.ranges.Without(rangefile.Ranges{{Topic: s.name, Start: 17, Stop: 18}})
 	s.expectExact(p, "Done: 29 offsets")
@@ -86,5 +89,5 @@ exec env -i $variables ./app`
 
 func TestRecipeForAnImagePassesWhatTheApplicationNeeds(t *testing.T) {
 	s := simpleScene(t)
-	s.expectExact(s.followGuide("If the application is an image", map[string]string{"docker": dockerStandIn}))
+	s.expectExact(s.followGuide("If the application is an image", map[string]string{"docker": dockerStandIn}, inAnyOrder...))
 }

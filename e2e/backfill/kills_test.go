@@ -100,7 +100,7 @@ func (s *killScene) launch() {
 		"backfill", "--group", s.name, "--by-key", "--workers", fmt.Sprint(2 + s.random.IntN(3)),
 		"--allow-listener", "--final-wait", "3s", "--execute",
 	}, s.upstream, []string{"--"}, app.Args)...)
-	cmd.Env = append(app.Environ(), "TMPDIR="+s.tempDir)
+	cmd.Env = slices.Concat(app.Environ(), noLocalSidecar, []string{"TMPDIR=" + s.tempDir})
 	s.launcher = rig.StartBackground(s.T, "backfill", cmd)
 }
 

@@ -6,6 +6,7 @@ package backfill
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -141,17 +142,28 @@ func (s *scene) driver(w rig.Worker) *exec.Cmd {
 	return cmd
 }
 
+// noLocalSidecar keeps a command from asking another test's sidecar, which may have the default ports.
+var noLocalSidecar = []string{"OFFSET_SIDECAR_LISTEN=127.0.0.1:0", "OFFSET_SIDECAR_ADMIN=off"}
+
 func (s *scene) command(env []string, args ...string) *lab.Process {
 	binary, err := lab.Binary()
 	rig.Check(s.T, err)
 	cmd := exec.Command(binary, args...)
-	cmd.Env = append(env, "TMPDIR="+rig.TempDir(s.T, "backfill"))
+	cmd.Env = slices.Concat(noLocalSidecar, env, []string{"TMPDIR=" + rig.TempDir(s.T, "backfill")})
 	return rig.StartBackground(s.T, args[0], cmd)
 }
 
-// start executes a backfill. It needs --force because another test may have a sidecar on the default port.
+func (s *scene) hasKeys() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(s.keys)), func(key string) bool { return key != "" })
+}
+
+// start executes a backfill, in any order unless that is by key. It needs --force because another test may have a sidecar
+// on the default port.
 func (s *scene) start(app *exec.Cmd, flags ...string) *lab.Process {
 	always := []string{"backfill", s.path, "--execute", "--force", "--final-wait", "2s"}
+	if s.hasKeys() && !slices.Contains(flags, "--by-key") {
+		always = append(always, "--any-order")
+	}
 	return s.command(app.Environ(), slices.Concat(always, s.upstream, flags, []string{"--"}, app.Args)...)
 }
 

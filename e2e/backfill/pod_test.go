@@ -31,7 +31,7 @@ func newPod(s *scene) *pod {
 		scene: s, dir: rig.TempDir(s.T, "pod"),
 		metrics: fmt.Sprint("127.0.0.1:", port), listen: fmt.Sprint("127.0.0.1:", port+1),
 	}
-	s.expect(s.command(nil, "worker", "check", s.path, "--upstream", s.kafka.Addrs()), 0)
+	s.expect(s.command(nil, "worker", "check", s.path, "--any-order", "--upstream", s.kafka.Addrs()), 0)
 	p.startSidecar()
 	return p
 }
@@ -39,7 +39,7 @@ func newPod(s *scene) *pod {
 func (p *pod) startSidecar() {
 	env := []string{"OFFSET_SIDECAR_UPSTREAM=" + p.kafka.Addrs(), "OTEL_TRACES_EXPORTER=console"}
 	p.sidecar = p.command(env, "worker", "run", p.path,
-		"--state-dir", p.dir, "--listen", p.listen, "--http", p.metrics, "--trust-commits")
+		"--state-dir", p.dir, "--listen", p.listen, "--http", p.metrics, "--trust-commits", "--any-order")
 	p.awaitPage("/startup", "")
 }
 
@@ -71,6 +71,12 @@ func TestPodSucceedsWithMetricsAndASpan(t *testing.T) {
 	p.awaitPage("/metrics", "offset_sidecar_backfill_committed_offsets 100\n")
 	rig.Check(t, p.sidecar.Signal(syscall.SIGTERM))
 	p.expect(p.sidecar, 0, `"backfill part"`)
+}
+
+func TestPodRefusesRecordsWithKeys(t *testing.T) {
+	t.Parallel()
+	s := simpleScene(t)
+	s.expect(s.command(nil, "worker", "check", s.path, "--upstream", s.kafka.Addrs()), 4, "has records with keys", "--any-order")
 }
 
 func TestPodFailsIfItsSidecarRestarts(t *testing.T) {

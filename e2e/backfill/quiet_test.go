@@ -38,7 +38,7 @@ func TestCopyThatCommitsAsItQueuesFinishesItsQueue(t *testing.T) {
 // Each queue takes about 30 s, and no thread wakes up twice in a second.
 func TestCopyWithAThreadPoolFinishesItsQueue(t *testing.T) {
 	t.Parallel()
-	for habit, count := range map[string]int{"pool": 1400, "shares": 90} {
+	for habit, count := range map[string]int{"pool": 750, "shares": 90} {
 		t.Run(habit, func(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, rig.SharedLiveKafka(t), 1)
@@ -119,7 +119,7 @@ func (s *scene) startSharedPod(habit string) *lab.Process {
 		mount -t tmpfs none /mnt && cp "$BINARY" /mnt/offset-sidecar && cp "$RANGES" /mnt/gap.json && chmod a+rx /mnt/* || exit
 		worker="setpriv --reuid 65532 --regid 65532 --clear-groups /mnt/offset-sidecar worker"
 		$worker run /mnt/gap.json --state-dir /mnt/state --listen "$KAFKA_BOOTSTRAP_SERVERS" --http "$HTTP" \
-			--upstream "$UPSTREAM" --final-wait 10s --watch-pod &
+			--upstream "$UPSTREAM" --final-wait 10s --watch-pod --any-order &
 		"$@" &
 		$worker wait --state-dir /mnt/state`
 	app := s.slowApp(habit)

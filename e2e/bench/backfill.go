@@ -82,7 +82,7 @@ func printLoad() {
 	}
 }
 
-// backfill measures the same with a live seek and workers, all with default settings.
+// backfill measures the same with a live seek and workers, with default settings and --any-order.
 func (b *bench) backfill() error {
 	in := &incident{name: "backfill"}
 	defer in.stop()
@@ -99,7 +99,7 @@ func (b *bench) backfill() error {
 	if err != nil {
 		return err
 	}
-	launcher, peak, err := finishBackfill(binary, in.backfillArgs(b, file))
+	launcher, peak, err := finishBackfill(binary, in.backfillArgs(b, file, "--any-order"))
 	if err != nil {
 		return err
 	}

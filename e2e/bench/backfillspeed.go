@@ -219,7 +219,7 @@ func (b *bench) backfillMemory() error {
 	for _, run := range []struct {
 		mib   int64
 		flags []string
-	}{{15, nil}, {200, nil}, {31, []string{"--by-key"}}} {
+	}{{15, nil}, {200, []string{"--any-order"}}, {31, []string{"--by-key"}}} {
 		mib := run.mib
 		name := fmt.Sprint("expands", mib)
 		topic, err := b.fillTopic(name, 1, mib*32, 32<<10, kgo.ProducerBatchCompression(kgo.ZstdCompression()),

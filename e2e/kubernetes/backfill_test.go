@@ -22,7 +22,7 @@ func (a *app) startBackfill(workload, ranges string, flags ...string) string {
 	a.t.Helper()
 	path := filepath.Join(a.t.TempDir(), "gap.json")
 	check(a.t, os.WriteFile(path, []byte(ranges), 0o600))
-	yaml := a.run(workload, current.path, append([]string{"manifest", "-", "--backfill", path}, flags...)...)
+	yaml := a.run(workload, current.path, append([]string{"manifest", "-", "--backfill", path, "--any-order"}, flags...)...)
 	return strings.Fields(a.run(yaml, "kubectl", "-n", a.namespace, "create", "-f", "-", "-o", "name"))[1]
 }
 
@@ -110,7 +110,7 @@ func (a *app) followJobGuide() func(commands ...string) {
 		"deploy/billing", "deploy/"+a.name, "billing", a.namespace,
 		"deploy/analytics", "deploy/"+a.name, "analytics", a.namespace,
 		"kafka:9092", upstream, "--replicas 3", "--replicas 1",
-		"--workers 16", "--workers 2 --rate 50", "--parts 16 --workers 4", "--parts 2 --rate 50",
+		"--workers 16", "--workers 2 --rate 50", "--parts 16 --workers 4", "--parts 2 --rate 50 --any-order",
 	)
 	return func(commands ...string) {
 		a.t.Helper()

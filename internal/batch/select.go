@@ -108,6 +108,27 @@ func (d *Decoder) Cut(b Batch, first, last int64) (Batch, error) {
 	return cut, err
 }
 
+// FirstKeyed returns the offset of b's first record with a key that is at or after from, and before stop. An empty key
+// counts, because producers choose a partition by it.
+func (d *Decoder) FirstKeyed(b Batch, from, stop int64) (first int64, found bool, err error) {
+	look := func(r Record) bool {
+		if !found && r.Key != nil && from <= r.Offset && r.Offset < stop {
+			first, found = r.Offset, true
+		}
+		return false
+	}
+	if !b.IsLegacy {
+		_, err = d.Select(b, look)
+		return first, found, err
+	}
+
+	records, err := d.Records(b, from)
+	for _, r := range records {
+		look(Record{Offset: r.Offset, Key: r.Key})
+	}
+	return first, found, err
+}
+
 func (d *Decoder) decompress(header *kmsg.RecordBatch) ([]byte, error) {
 	records, err := d.decompressor.Decompress(header.Records, kgo.CompressionCodecType(header.Attributes&codecBits))
 	if errors.Is(err, kgo.ErrMaxDecompress) {

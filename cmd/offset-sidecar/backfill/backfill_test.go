@@ -62,6 +62,15 @@ func consume() error {
 	return err
 }
 
+// lookup keeps a launcher from asking a sidecar that this machine may have on the default ports.
+func lookup(name string) (string, bool) {
+	if value, isSet := os.LookupEnv(name); isSet {
+		return value, true
+	}
+	value, isSet := map[string]string{"OFFSET_SIDECAR_LISTEN": "127.0.0.1:0", "OFFSET_SIDECAR_ADMIN": "off"}[name]
+	return value, isSet
+}
+
 func program(out io.Writer, env []string) *subcommand.Program {
 	open := func(config *settings.Config, _ io.Writer) (worker.Sidecar, error) {
 		return daemon.Open(config, slog.New(slog.DiscardHandler))
@@ -72,7 +81,7 @@ func program(out io.Writer, env []string) *subcommand.Program {
 		},
 		Stdout:  out,
 		Stderr:  out,
-		Lookup:  os.LookupEnv,
+		Lookup:  lookup,
 		Environ: func() []string { return env },
 	}
 }
@@ -224,4 +233,13 @@ func TestCopiesGetNoJoinToken(t *testing.T) {
 	path := writeRange(t, rangefile.Range{Topic: "orders", Start: 5, Stop: 15})
 	const script = `echo "copy $OFFSET_SIDECAR_WORKER has the token [$OFFSET_SIDECAR_JOIN_TOKEN]"; exec "$0" application`
 	expectRun(t, scriptArgs(path, addr, script), 0, "copy 0 has the token []")
+}
+
+func TestPlanNamesTheSecretsThatCopiesDoNotGet(t *testing.T) {
+	addr, _ := startKafka(t)
+	t.Setenv("KAFKA_PASSWORD", "hunter2")
+	login := cmdtest.File(t, "client.properties", "sasl.password=${env:KAFKA_PASSWORD}\nconfig.providers=env\n"+
+		"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\nsecurity.protocol=PLAINTEXT\n")
+	args := []string{writeRanges(t, orders(5, 15)), "--upstream", addr, "--upstream-config", login}
+	cmdtest.AssertLacks(t, expectRun(t, args, 0, "The copies do not get KAFKA_PASSWORD"), "hunter2")
 }

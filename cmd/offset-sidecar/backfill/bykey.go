@@ -49,6 +49,9 @@ func runByKey(c *subcommand.Invocation, r *request, file rangefile.File) error {
 		return err
 	}
 	defer client.Close()
+	if err := client.RefusePrivate(ctx, c); err != nil {
+		return err
+	}
 
 	if !c.Bool("execute") {
 		b, err := r.readBacklog(ctx, client, file)
@@ -134,6 +137,11 @@ func (r *request) awaitBacklog(
 		if !time.Now().Before(deadline) {
 			return nil, fmt.Errorf("%w. %s. Nothing was changed", obstacle, remedy)
 		}
+		if reported == "" {
+			if err := r.refuseEarly(ctx, b); err != nil {
+				return nil, err
+			}
+		}
 		if remedy != reported {
 			reported = remedy
 			phrase.Fprintf(log, "Waiting up to %v (--wait), because %v. %s.\n", r.wait, obstacle, remedy)
@@ -144,10 +152,23 @@ func (r *request) awaitBacklog(
 	}
 }
 
+// refuseEarly returns what the plan for a backlog objects to, so that nobody stops production for a backfill that will not run.
+func (r *request) refuseEarly(ctx context.Context, b *backlog) error {
+	p, err := makeKeyPlan(ctx, r, b)
+	if err != nil {
+		return err
+	}
+	r.result.Objections = textsOf(p.objections)
+	return errors.Join(p.objections...)
+}
+
 // executeByKey runs the copies, and then moves the group past what they have all finished.
 func (p *plan) executeByKey(ctx context.Context, c *subcommand.Invocation) error {
 	b := p.backlog
 	if len(p.parts) > 0 {
+		if err := b.client.StartEmptyLogs(ctx, b.state, nil, b.isWhole); err != nil {
+			return err
+		}
 		if err := p.awaitProduction(ctx, c.Stderr); err != nil {
 			return fmt.Errorf("%w. No copy was started, and the group was not moved", err)
 		}

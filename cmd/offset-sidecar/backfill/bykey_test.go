@@ -157,6 +157,7 @@ func TestTopicThatOnlyTheCopiesShowNeedsAnOffsetOrASelection(t *testing.T) {
 	if _, err := admin.CreateTopic(t.Context(), 1, 1, nil, "refunds"); err != nil {
 		t.Fatal(err)
 	}
+	cmdtest.Produce(t, addr, "refunds", 0, 1)
 	const script = "MORE_TOPICS='refunds absent' " + plain
 	expectRun(t, groupArgs(addr, script), 1,
 		"subscribes to refunds, in which", "with --topic", "groups seek billing --topic refunds --to earliest --bootstrap")
@@ -164,6 +165,37 @@ func TestTopicThatOnlyTheCopiesShowNeedsAnOffsetOrASelection(t *testing.T) {
 
 	expectRun(t, groupArgs(addr, script, "--topic", "orders"), 0)
 	expectOffset(t, admin, 30)
+}
+
+func TestEmptyLogsHaveNoBacklogAndGetTheirStart(t *testing.T) {
+	addr, admin := keyedKafka(t, 10, 3)
+	if _, err := admin.CreatePartitions(t.Context(), 1, "orders"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := admin.CreateTopic(t.Context(), 1, 1, nil, "retries"); err != nil {
+		t.Fatal(err)
+	}
+	expectStarts := func(want int) {
+		t.Helper()
+		offsets, err := admin.FetchOffsets(t.Context(), "billing")
+		starts := slices.DeleteFunc(offsets.Sorted(), func(o kadm.OffsetResponse) bool { return o.At != 0 })
+		if err != nil || len(starts) != want {
+			t.Errorf("the group has the offsets %v (%v), want %d at 0", offsets, err, want)
+		}
+	}
+
+	expectRun(t, []string{"--group=billing", "--by-key", "--upstream", addr, "--allow-listener"}, 0, "10 offsets", "add --execute")
+	expectStarts(0)
+	expectProcessed(t, expectRun(t, groupArgs(addr, "MORE_TOPICS=retries "+plain), 0), orders(20, 30))
+	expectOffset(t, admin, 30)
+	expectStarts(2)
+}
+
+func TestPlanIsRefusedBeforeProductionIsStopped(t *testing.T) {
+	addr, admin := keyedKafka(t, 10, 3)
+	joinBilling(t, addr)
+	deleteUpTo(t, admin, 25)
+	cmdtest.AssertLacks(t, expectRun(t, groupArgs(addr, plain, "--wait", "5s"), 1, "have expired"), "Stop its consumers")
 }
 
 func TestFileIsUsedFromTheGroupsOffsetAndKeepsItsGaps(t *testing.T) {
@@ -307,6 +339,10 @@ func TestOffsetsThatExpireBetweenTwoPartsAreNotFinished(t *testing.T) {
 func TestPartitionWithoutAnOffsetIsRefusedUnlessOthersAreSelected(t *testing.T) {
 	addr, admin := keyedKafka(t, 5, 5)
 	if _, err := admin.CreatePartitions(t.Context(), 1, "orders"); err != nil {
+		t.Fatal(err)
+	}
+	producer := cmdtest.Client(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	if err := producer.ProduceSync(t.Context(), &kgo.Record{Topic: "orders", Partition: 1}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
 	expectRun(t, groupArgs(addr, plain), 1, "no offset in orders-1", "seek billing --topic orders:1 --to earliest")

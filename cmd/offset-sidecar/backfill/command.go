@@ -48,6 +48,7 @@ func Command(p *subcommand.Program) *cli.Command {
 			Name:  "allow-listener",
 			Usage: "run even if something listens on a sidecar's default address, where a copy could join production",
 		},
+		&cli.BoolFlag{Name: "force", Usage: "the same as --allow-listener"},
 	}
 	c := p.NewCommand("backfill [FILE] -- COMMAND…",
 		"process a group's backlog, or the records of a range file, with extra copies of an application",
@@ -76,6 +77,7 @@ type request struct {
 	retries       int
 	options       tuning.Options
 	config        *settings.Config
+	secrets       []string // the names of the login's variables that are set, which the copies do not get
 	lock          *os.File // of the ledger or, by key, of the partitions, while the request is executed
 	result        *result
 }
@@ -108,8 +110,15 @@ func parseRequest(c *subcommand.Invocation) (r *request, err error) {
 	if r.options, err = tuning.Parse(c); err != nil {
 		return nil, err
 	}
-	r.config, err = worker.LoadSettings(c)
-	return r, err
+	if r.config, err = worker.LoadSettings(c); err != nil {
+		return nil, err
+	}
+	for _, name := range r.config.Upstream.Security.SecretVariables() {
+		if _, isSet := c.Lookup(name); isSet && !slices.Contains(r.secrets, name) {
+			r.secrets = append(r.secrets, name)
+		}
+	}
+	return r, nil
 }
 
 // parseSource reads the arguments, and the flags that select the offsets.

@@ -57,7 +57,8 @@ func makeKeyPlan(ctx context.Context, r *request, b *backlog) (p *plan, err erro
 	if !b.client.MayBeSidecar && len(b.state.Pauses) == 0 && len(b.state.Claims) == 0 {
 		p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
 	}
-	return p, p.checkTopicsAndSystem(ctx, k)
+	p.checkTopicsAndSystem(ctx, k)
+	return p, nil
 }
 
 // printKeySplit prints what a split by key gains and costs.

@@ -392,7 +392,8 @@ func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 		how = "failed twice at the same offsets"
 	}
 	l.problem = cmp.Or(l.problem, fmt.Errorf("part %d %s: %w", p.index, how, failure))
-	if !hasJoined || slices.Contains([]part.Cause{part.Unsupported, part.Unwatchable, part.Skipped, part.OtherGroup}, failure.Cause) {
+	causesOfAllParts := []part.Cause{part.Unsupported, part.Unwatchable, part.Skipped, part.OtherGroup, part.Keyed}
+	if !hasJoined || slices.Contains(causesOfAllParts, failure.Cause) {
 		l.isHalted = true
 	}
 	switch {

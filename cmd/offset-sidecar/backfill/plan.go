@@ -85,25 +85,25 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 	p.parts = p.remaining.Slice(r.parts)
 
 	p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
-	return p, p.checkTopicsAndSystem(ctx, k)
+	if !r.options.AnyOrder {
+		search, err := preflight.SearchKeys(ctx, k, p.remaining)
+		if err != nil {
+			return nil, err
+		}
+		p.object(search.Refusal(), false)
+	}
+	p.checkTopicsAndSystem(ctx, k)
+	return p, nil
 }
 
 // checkTopicsAndSystem adds the notes and objections that both splits have.
-func (p *plan) checkTopicsAndSystem(ctx context.Context, k *remote.Kafka) error {
-	cleanups, err := preflight.ReadCleanups(ctx, k, p.remaining.Topics())
-	if err != nil {
-		return err
-	}
+func (p *plan) checkTopicsAndSystem(ctx context.Context, k *remote.Kafka) {
+	retentions := readRetentions(ctx, k, p.remaining.Topics())
 	for _, topic := range p.remaining.Topics() {
 		oldest := oldestRecord(ctx, k, topic, p.remaining)
-		p.retention = append(p.retention, describeRetention(time.Now(), topic, oldest, cleanups))
-	}
-
-	if !p.options.ByKey {
-		p.object(cleanups.RefuseCompacted(), p.options.AcceptsCompacted())
+		p.retention = append(p.retention, describeRetention(time.Now(), topic, oldest, retentions))
 	}
 	p.object(p.options.CheckSystem(), false)
-	return nil
 }
 
 // object adds an objection to the plan, unless it is nil.
@@ -127,7 +127,7 @@ func refuseListener(host hostnet.Host, addr string) error {
 		time.Sleep(50 * time.Millisecond)
 	}
 	return fmt.Errorf("something listens on %s, and an application with that address would join production's group; "+
-		"add --allow-listener (or --force) if it takes its brokers from KAFKA_BOOTSTRAP_SERVERS", addr)
+		"add --allow-listener if it takes its brokers from KAFKA_BOOTSTRAP_SERVERS", addr)
 }
 
 func (p *plan) print(w io.Writer) {
@@ -145,7 +145,7 @@ func (p *plan) print(w io.Writer) {
 	workers := p.result.Workers
 	fmt.Fprintf(w, "Backfill of group %s: %s in %s, with %s.\n\n",
 		phrase.Group(p.group), offsets(left), phrase.Quantity(len(p.parts), "part"), phrase.Quantity(workers, "worker"))
-	order := orderIsGivenUp
+	order := p.options.DescribeDisorder()
 	if p.options.ByKey {
 		order = p.describeOrder()
 		p.printKeySplit(w, workers)
@@ -160,6 +160,10 @@ func (p *plan) print(w io.Writer) {
 	}
 	if gone := p.missing.ranges; len(gone) > 0 {
 		fmt.Fprintf(w, "Left out, because they have expired: %v.\n", gone)
+	}
+	if len(p.secrets) > 0 {
+		fmt.Fprintf(w, "The copies do not get %s, from which --upstream-config takes secrets. If the application needs "+
+			"one too, give it a variable with another name.\n", strings.Join(p.secrets, ", "))
 	}
 	for _, objection := range p.result.Overruled {
 		fmt.Fprintf(w, "Overruled: %v.\n", objection)
@@ -186,9 +190,6 @@ func (p *plan) printExclusions(w io.Writer) {
 			phrase.Thousands(done), offsets(p.file.Count()), p.donePath)
 	}
 }
-
-const orderIsGivenUp = "Order is given up: an old record can be processed after a newer one with the same key, " +
-	"and some are repeated."
 
 const cautions = `%s
 The whole application runs in each worker, with its timers, servers and producers.

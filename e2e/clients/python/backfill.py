@@ -65,7 +65,7 @@ consumer = Consumer({**brokers, "group.id": group, "enable.auto.commit": not hab
 if habit == "assigns":
     consumer.assign([TopicPartition(topic, 1, OFFSET_BEGINNING)])
 else:
-    consumer.subscribe([topic], on_assign=on_assign, on_revoke=on_revoke)
+    consumer.subscribe([topic, *os.environ.get("MORE_TOPICS", "").split()], on_assign=on_assign, on_revoke=on_revoke)
 
 count = 0
 while is_running:

@@ -3,8 +3,8 @@
 It waits 50 ms for each record, and then prints "read MICROS P OFFSET". HABIT is one of these:
 
   queues   commits each record as it puts it into an unbounded queue, which SIGTERM loses
-  pool     is like queues, with 32 threads that each wait 700 ms for a record
-  shares   is like pool, with 48 threads that take turns on two connections
+  pool     is like queues, with 32 threads that each wait 1.3 s for a record
+  shares   is like pool, with 48 threads that take turns on two connections, for 700 ms
   batches  waits for 400 records, or for 2 s, and commits them when they are done
   polls    is like batches, but its first full batch starts a thread that never rests
 
@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from confluent_kafka import Consumer
 
 habit, topic, group = sys.argv[1:]
-threads, connections, delay = {"pool": (32, 32, 0.7), "shares": (48, 2, 0.7)}.get(habit, (1, 1, 0.05))
+threads, connections, delay = {"pool": (32, 32, 1.3), "shares": (48, 2, 0.7)}.get(habit, (1, 1, 0.05))
 connection = threading.Semaphore(connections)
 unprinted = []
 
@@ -52,7 +52,7 @@ def start_timer(name: str, seconds: float) -> None:
 start_timer("clock", 1)
 if threads > 1:
     signal.signal(signal.SIGTERM, print_and_exit)
-pool = ThreadPoolExecutor(threads)
+pool = ThreadPoolExecutor(threads, thread_name_prefix="db")  # short, so that Linux shows each number
 consumer = Consumer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "group.id": group, "enable.auto.commit": False})
 consumer.subscribe([topic])
 while True:

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -24,7 +23,7 @@ func partitionOf(r rangefile.Range) group.Partition {
 }
 
 // Backlog returns the offsets from the group's up to the last stable ones, in the selected partitions. Without a
-// selection, that is in all of the group's topics. It fails if one of those partitions has no offset.
+// selection, that is in all of the group's topics. It fails if one of those partitions has records and no offset.
 func (c *Client) Backlog(ctx context.Context, s *State, selected []group.Target) (rangefile.Ranges, error) {
 	partitions, err := c.partitions(ctx, s, selected)
 	if err != nil {
@@ -34,12 +33,20 @@ func (c *Client) Backlog(ctx context.Context, s *State, selected []group.Target)
 		return nil, fmt.Errorf("group %s has no offsets at %s; check its name. If its offsets are private, "+
 			"set --bootstrap to one of its sidecars", phrase.Group(c.Group), c.Label)
 	}
-	if lacking := s.lackingOffsets(partitions); len(lacking) > 0 {
+	uncommitted, err := c.uncommittedAmong(ctx, s, partitionsOf(partitions))
+	if err != nil {
+		return nil, err
+	}
+	if lacking := WithRecords(uncommitted); len(lacking) > 0 {
 		return nil, fmt.Errorf("group %s has no offset in %s, so its backlog there is unknown. Leave that out with "+
 			"--topic, or stop the group and give it a start, such as the oldest record:\n  %s",
 			phrase.Group(c.Group), ListPartitions(lacking), s.seekToEarliest(topicArgs(lacking)))
 	}
 
+	partitions = slices.DeleteFunc(partitions, func(r rangefile.Range) bool {
+		_, hasOffset := s.Offsets[partitionOf(r)]
+		return !hasOffset
+	})
 	var topics []string
 	for _, r := range partitions {
 		topics = append(topics, r.Topic)
@@ -58,43 +65,20 @@ func (c *Client) Backlog(ctx context.Context, s *State, selected []group.Target)
 	return partitions.Spans(), nil
 }
 
-// CheckSubscribed returns a failure if a copy's topics include one that exists, and in which the group has no offset. Backlog
-// cannot see such a topic once the group's members are gone.
-func (c *Client) CheckSubscribed(ctx context.Context, s *State, subscribed []string) error {
-	names := slices.Clone(subscribed)
-	for p := range s.Offsets {
-		names = slices.DeleteFunc(names, func(name string) bool { return name == p.Topic })
-	}
-	if len(names) == 0 {
-		return nil
-	}
-	topics, err := c.DescribeTopics(ctx, names)
-	if err != nil {
-		return err
-	}
-	names = slices.DeleteFunc(names, func(name string) bool { return errors.Is(topics[name].Err, kerr.UnknownTopicOrPartition) })
-	if len(names) == 0 {
-		return nil
-	}
-	return part.Failuref(part.NoOffset, "the application subscribes to %s, in which group %s has no offset, so its backlog "+
-		"there is unknown. Take the backlog again after you have selected the other topics with --topic, or given the "+
-		"group a start, such as the oldest record:\n  %s", phrase.ShortList(names, " and "), phrase.Group(c.Group),
-		s.seekToEarliest(names))
-}
-
 // Uncommitted returns the partitions of the group's topics in which it has no offset.
-func (c *Client) Uncommitted(ctx context.Context, s *State) ([]group.Partition, error) {
-	partitions, err := c.partitions(ctx, s, nil)
-	return s.lackingOffsets(partitions), err
+func (c *Client) Uncommitted(ctx context.Context, s *State) ([]Uncommitted, error) {
+	ranges, err := c.partitions(ctx, s, nil)
+	if err != nil {
+		return nil, err
+	}
+	return c.uncommittedAmong(ctx, s, partitionsOf(ranges))
 }
 
-func (s *State) lackingOffsets(partitions rangefile.Ranges) (lacking []group.Partition) {
-	for _, r := range partitions {
-		if _, hasOffset := s.Offsets[partitionOf(r)]; !hasOffset {
-			lacking = append(lacking, partitionOf(r))
-		}
+func partitionsOf(ranges rangefile.Ranges) (partitions []group.Partition) {
+	for _, r := range ranges {
+		partitions = append(partitions, partitionOf(r))
 	}
-	return lacking
+	return partitions
 }
 
 // ListPartitions names the first few partitions for a message.

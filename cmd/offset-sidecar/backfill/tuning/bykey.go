@@ -15,6 +15,14 @@ const KeyCautions = `Do not use --by-key for an application that:
     starts at the oldest record.
 If production commits records as it queues them, it must drain that queue before it is stopped.`
 
+// DescribeDisorder returns what a split by offset does to the order of records.
+func (o Options) DescribeDisorder() string {
+	if o.AnyOrder {
+		return "Order is given up: an old record can be processed after a newer one with the same key, and some are repeated."
+	}
+	return "Order is given up, and some records are repeated. Without --any-order, a record with a key stops the backfill."
+}
+
 // DescribeGaps returns a warning if ranges leave out some offsets of their spans, or "".
 func DescribeGaps(spans, ranges rangefile.Ranges) string {
 	gaps := spans.Subtract(ranges)

@@ -15,11 +15,9 @@ import (
 // Options are the values of Flags.
 type Options struct {
 	part.Options
-	Force          bool // lifts the guards against compacted topics and listeners
-	AllowCompacted bool
-	ByKey          bool
-	AssumePaused   bool
-	LeftOut        rangefile.Ranges // without topic ids
+	ByKey        bool
+	AssumePaused bool
+	LeftOut      rangefile.Ranges // without topic ids
 }
 
 var defaults = part.Options{FinalWait: 30 * time.Second, JoinTimeout: 90 * time.Second, StallTimeout: 10 * time.Minute}
@@ -33,6 +31,10 @@ var Flags = []cli.Flag{
 	&cli.BoolFlag{
 		Name:  "assume-paused",
 		Usage: "with --by-key, accept a paused group with members, which you know to have finished what they had fetched",
+	},
+	&cli.BoolFlag{
+		Name:  "any-order",
+		Usage: "split records with keys by offset too, although an old one can then be processed after a newer one",
 	},
 	&cli.StringSliceFlag{
 		Name:  "leave-out",
@@ -68,7 +70,7 @@ var Flags = []cli.Flag{
 	},
 	&cli.BoolFlag{
 		Name:  "accept-any-exit",
-		Usage: "count a part as done however the application ends after SIGTERM; a Job never checks that",
+		Usage: "count a part as done however the application ends after SIGTERM",
 	},
 	&cli.StringSliceFlag{
 		Name:  "read-group",
@@ -77,11 +79,6 @@ var Flags = []cli.Flag{
 	&cli.BoolFlag{
 		Name:  "pause-other-groups",
 		Usage: "give no records to the application's other groups, except those in --read-group",
-	},
-	&cli.BoolFlag{Name: "allow-compacted", Usage: "run a backfill even if a topic is compacted, or if the login cannot tell"},
-	&cli.BoolFlag{
-		Name:  "force",
-		Usage: "run a backfill even if a topic is compacted, or if another sidecar may be listening on this machine",
 	},
 }
 
@@ -121,19 +118,15 @@ func Parse(c *subcommand.Invocation) (Options, error) {
 			AcceptLastOffset: c.Bool("accept-last-offset"),
 			AcceptAnyExit:    c.Bool("accept-any-exit"),
 			TrustCommits:     c.Bool("trust-commits"),
+			AnyOrder:         c.Bool("any-order"),
 			ReadGroups:       c.StringSlice("read-group"),
 			PauseOtherGroups: c.Bool("pause-other-groups"),
 		},
-		Force:          c.Bool("force"),
-		AllowCompacted: c.Bool("allow-compacted"),
-		ByKey:          c.Bool("by-key"),
-		AssumePaused:   c.Bool("assume-paused"),
-		LeftOut:        leftOut,
+		ByKey:        c.Bool("by-key"),
+		AssumePaused: c.Bool("assume-paused"),
+		LeftOut:      leftOut,
 	}, nil
 }
-
-// AcceptsCompacted reports whether the guard against compacted topics is lifted.
-func (o Options) AcceptsCompacted() bool { return o.AllowCompacted || o.Force || o.ByKey }
 
 // Args returns the flags for the options that differ from their defaults.
 func (o Options) Args() (args []string) {
@@ -144,6 +137,7 @@ func (o Options) Args() (args []string) {
 	}
 	add("by-key", o.ByKey, false)
 	add("assume-paused", o.AssumePaused, false)
+	add("any-order", o.AnyOrder, false)
 	add("rate", o.Rate, 0)
 	add("final-wait", o.FinalWait, defaults.FinalWait)
 	add("trust-commits", o.TrustCommits, false)
@@ -156,8 +150,6 @@ func (o Options) Args() (args []string) {
 		add("read-group", id, "")
 	}
 	add("pause-other-groups", o.PauseOtherGroups, false)
-	add("allow-compacted", o.AllowCompacted, false)
-	add("force", o.Force, false)
 
 	// By offset, a worker's file lacks those offsets. By key, it must start where the group is.
 	if o.ByKey {

@@ -24,7 +24,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const (
@@ -32,10 +31,6 @@ const (
 	topicCheckInterval = 2 * time.Second
 	// clarifyTimeout limits the search for the reason of a failure.
 	clarifyTimeout = 10 * time.Second
-	// maxBatchBytes limits a batch that a worker decodes, after decompression. It holds several copies of that.
-	maxBatchBytes = 16 << 20
-	// maxKeyBatchBytes replaces that by key, where a larger batch cannot be delivered whole, but little of it is copied.
-	maxKeyBatchBytes = 32 << 20
 )
 
 var (
@@ -99,7 +94,7 @@ func run(c *subcommand.Invocation, open Opener) error {
 	}
 
 	// Even a part that has already failed gets its sidecar. Otherwise its pod would never start, and so never end.
-	decoder, err := NewDecoder(a.IsByKey())
+	decoder, err := preflight.NewDecoder(a.IsByKey())
 	if err != nil {
 		return err
 	}
@@ -119,20 +114,6 @@ func run(c *subcommand.Invocation, open Opener) error {
 	a.follow(ctx)
 	<-ctx.Done()
 	return nil
-}
-
-// NewDecoder returns a decoder with a worker's limit. kgo offers such a decompressor only as part of a client.
-func NewDecoder(isByKey bool) (*batch.Decoder, error) {
-	limit := maxBatchBytes
-	if isByKey {
-		limit = maxKeyBatchBytes
-	}
-	client, err := kgo.NewClient(kgo.MaxDecompressBatchBytes(limit), kgo.DisableClientMetrics())
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	return batch.NewDecoder(client), nil
 }
 
 // startMachine checks the part and creates its rules. It keeps checking the topics, also while the application stops.

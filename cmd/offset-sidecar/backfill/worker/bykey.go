@@ -132,8 +132,8 @@ func (t *task) checkProduction(ctx context.Context, k *remote.Kafka) error {
 			"so write that after the stop. The Job has not moved the group. Delete it with --cascade=foreground before "+
 			"any seek.\n%s", err, state.DescribeRepair(w.condition.Spans))
 	}
-	if err == nil && t.file.IsWholeBacklog() && !w.condition.MayHideOffsets(state) {
-		return client.CheckSubscribed(ctx, state, w.topics())
+	if err == nil && !w.condition.MayHideOffsets(state) {
+		return client.StartEmptyLogs(ctx, state, w.topics(), t.file.IsWholeBacklog())
 	}
 	return err
 }

@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -197,6 +196,15 @@ func check(c *subcommand.Invocation) error {
 	if t.IsByKey() {
 		return t.checkByKey(ctx, c.Stdout, k)
 	}
+	if !t.options.AnyOrder {
+		search, err := preflight.SearchKeys(ctx, k, t.Ranges)
+		if err != nil {
+			return err
+		}
+		if search.Found != nil {
+			return exitError(search.Found.Failure())
+		}
+	}
 	for _, r := range t.Ranges {
 		fmt.Fprintf(c.Stdout, "Part %d has %v.\n", t.index, r)
 	}
@@ -259,12 +267,6 @@ func (t *task) preflight(ctx context.Context) (_ *remote.Kafka, err error) {
 		}
 	}
 
-	if !t.options.AcceptsCompacted() {
-		cleanups, err := preflight.ReadCleanups(ctx, k, t.Ranges.Topics())
-		if err := cmp.Or(err, cleanups.RefuseCompacted()); err != nil {
-			return nil, err
-		}
-	}
 	if err := preflight.CheckOffsets(ctx, k, t.Ranges); err != nil {
 		return nil, t.explain(err)
 	}

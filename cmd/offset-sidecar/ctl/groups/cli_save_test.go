@@ -13,7 +13,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -127,23 +126,24 @@ func TestSeekRefusesToSaveWhatIsListedAsFinished(t *testing.T) {
 	})
 }
 
-// makeCompacted turns compaction on in topic t.
-func makeCompacted(t *testing.T, broker string) {
-	compact := []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}
-	if _, err := kadm.NewClient(cmdtest.Client(t, broker)).AlterTopicConfigs(t.Context(), compact, "t"); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestSeekWarnsThatABackfillRefusesACompactedTopic(t *testing.T) {
+func TestSeekWarnsThatABackfillRefusesRecordsWithKeys(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
 		cmdtest.FillTopic(t, broker, "t")
-		makeCompacted(t, broker)
-		seek := "seek g --topic t --to 5 --bootstrap " + broker + " --save " + filepath.Join(t.TempDir(), "gap.json")
-		(&liveGroup{t: t}).expect(seek, exit.OK, "topic t is compacted", "--allow-compacted",
+		producer := cmdtest.Client(t, broker, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		if err := producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: 2, Key: []byte("k")}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+		g := &liveGroup{t: t}
+		seek := "seek g --topic t --bootstrap " + broker + " --save " + filepath.Join(t.TempDir(), "gap.json")
+		cmdtest.AssertLacks(t, g.expect(seek+" --to 10", exit.OK), "--any-order")
+		g.expect(seek+" --to latest", exit.OK, "t-2 has records with keys", "--any-order",
 			"do not seek, but use 'backfill --group g --by-key'")
+
+		// Once the group has moved, its backlog lacks the saved records.
+		out := g.expect(seek+" --to latest --execute", exit.OK, "--any-order", "'backfill .*gap.json --by-key'")
+		cmdtest.AssertLacks(t, out, "--group g")
 	})
 }
 
@@ -181,5 +181,28 @@ func TestSavedSeekOfAllTopicsRefusesASubscribedPartitionWithoutAnOffset(t *testi
 		if _, err := os.Stat(path); err == nil {
 			t.Error("a refused seek has written the file")
 		}
+	})
+}
+
+func TestEmptyPartitionWithoutAnOffsetHasNoBacklog(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+		if err := kafka.Cluster.CreateTopic("t", 2, nil); err != nil {
+			t.Fatal(err)
+		}
+		producer := cmdtest.Client(t, kafka.Addrs()[0], kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		if err := producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}, &kgo.Record{Topic: "t"}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+		g := &liveGroup{t: t}
+		at := " --bootstrap " + kafka.Addrs()[0]
+		g.expect("seek g --topic t:0 --to 1 --execute"+at, exit.OK)
+		g.expect("range g --backlog"+at, exit.OK, "1 record in 1 partition")
+		g.expect("range g --backlog --topic t:1"+at, exit.OK, "0 records")
+
+		path := filepath.Join(t.TempDir(), "gap.json")
+		g.expect("seek g --all-topics --to latest --execute --save "+path+at, exit.OK, "2 offsets changed")
+		expectRangeFile(t, path, "t-0:1-2")
 	})
 }

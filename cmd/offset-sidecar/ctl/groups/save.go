@@ -42,20 +42,27 @@ func checkSaveFlag(c *subcommand.Invocation, id string) error {
 	return nil
 }
 
-// refuseUncommitted fails if --all-topics would leave out a partition that the group reads. A consumer that starts at the
-// newest record would skip its backlog, and no file would have that.
-func refuseUncommitted(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client) error {
+// emptyPartitions returns the partitions that the group reads, but in which it has no offset, if a seek of --all-topics is
+// saved. It fails if one has records: a consumer that starts at the newest record would skip them, and no file would have them.
+func emptyPartitions(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client) (empty selection, err error) {
 	if !c.IsSet("save") || !c.Bool("all-topics") {
-		return nil
+		return nil, nil
 	}
 	reader := productionClient(ctx, c, client)
 	state, err := reader.Read(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	lacking, err := reader.Uncommitted(ctx, state)
-	if err != nil || len(lacking) == 0 {
-		return err
+	uncommitted, err := reader.Uncommitted(ctx, state)
+	if err != nil {
+		return nil, err
+	}
+	lacking := production.WithRecords(uncommitted)
+	if len(lacking) == 0 {
+		for _, u := range uncommitted {
+			empty.add(u.Topic, u.Index)
+		}
+		return empty, nil
 	}
 
 	var partitions, topics selection
@@ -65,7 +72,7 @@ func refuseUncommitted(ctx context.Context, c *subcommand.Invocation, client *si
 	for _, topic := range partitions.topics() {
 		topics.add(topic, group.AllPartitions)
 	}
-	return fmt.Errorf("--save: group %s has no offset in %s, which --all-topics would neither move nor save. To save "+
+	return nil, fmt.Errorf("--save: group %s has no offset in %s, which --all-topics would neither move nor save. To save "+
 		"those from their oldest records, replace --all-topics with %s. No offset was changed",
 		phrase.Group(reader.Group), production.ListPartitions(lacking), topicText(topics...))
 }
@@ -104,7 +111,7 @@ func (r *reset) saveSkips(ctx context.Context, changes []change) (*savedSkips, e
 	if err := refuseFinished(c.String("save"), added); err != nil {
 		return nil, exit.UsageError(fmt.Errorf("--save: %w; choose a new name for the file. No offset was changed", err))
 	}
-	s.warnOfCompaction(ctx, k, added.Ranges)
+	s.warnOfKeys(ctx, k, added.Ranges)
 	file, err := widen(c.String("save"), added)
 	if err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
@@ -147,19 +154,28 @@ func refuseFinished(path string, added rangefile.File) error {
 	return nil
 }
 
-// warnOfCompaction warns of the topics that are known to be compacted, whose backfill would be refused.
-func (s *savedSkips) warnOfCompaction(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) {
-	if ranges.Count() == 0 {
+// warnOfKeys warns if a backfill by offset would refuse some ranges, or may.
+func (s *savedSkips) warnOfKeys(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) {
+	c := s.invocation
+	search, _ := preflight.SearchKeys(ctx, k, ranges) // the seek fails too if it is interrupted
+	var problem string
+	switch {
+	case search.Found != nil:
+		problem = fmt.Sprintf("%v, so a backfill of this file needs --any-order", search.Found)
+	case search.Unread > 0:
+		problem = fmt.Sprintf("%s of the records were not searched for keys. If one has a key, a backfill of this file "+
+			"needs --any-order", phrase.Thousands(search.Unread))
+	default:
 		return
 	}
-	cleanups, _ := preflight.ReadCleanups(ctx, k, ranges.Topics())
-	for _, topic := range ranges.Topics() {
-		if cleanups[topic].IsCompacted {
-			s.invocation.Warnf("--save: topic %s is compacted, so a backfill of this file needs "+
-				"--allow-compacted: an old record could overwrite a newer one. To keep each key in order, do not seek, "+
-				"but use 'backfill --group %s --by-key'\n", topic, phrase.ShellQuote(s.invocation.Args[0]))
-		}
+
+	// After the seek, the group's backlog lacks these records.
+	ordered := fmt.Sprintf("do not seek, but use 'backfill --group %s --by-key'", phrase.ShellQuote(c.Args[0]))
+	if c.Bool("execute") {
+		ordered = fmt.Sprintf("use 'backfill %s --by-key', which prints the seeks that move the group back, or 'groups undo'",
+			phrase.ShellQuote(c.String("save")))
 	}
+	c.Warnf("--save: %s, with which an old record can overwrite a newer one. To keep each key in order, %s\n", problem, ordered)
 }
 
 // isInContainer reports whether the command runs in our image, or in any that Kubernetes, Docker or Podman has started.

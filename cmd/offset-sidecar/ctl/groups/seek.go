@@ -49,10 +49,18 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 	}
 
 	positions := func(ctx context.Context, client *sidecars.Client, skips *skipped) ([]position, error) {
-		if err := refuseUncommitted(ctx, c, client); err != nil {
+		empty, err := emptyPartitions(ctx, c, client)
+		if err != nil {
 			return nil, err
 		}
 		wanted, err := seekPositions(ctx, client.Kafka, c.Args[0], selected, target, skips)
+		if err == nil && len(empty) > 0 {
+			// With an offset, the group skips none of the records that they get later.
+			earliest := seekTarget{kind: toLogBoundary, timestamp: remote.LogStart}
+			var starts []position
+			starts, err = seekPositions(ctx, client.Kafka, c.Args[0], empty, earliest, skips)
+			wanted = append(wanted, starts...)
+		}
 		skipsAhead := target.kind == byDistance && target.offset > 0
 		if skipsAhead && len(wanted) > 1 {
 			c.Warnf("--to %s skips records in each of %d partitions; "+

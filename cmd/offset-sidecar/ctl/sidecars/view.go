@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -23,6 +24,11 @@ type NoViewError struct{ error }
 // AdminView fetches a view from --admin, without a Kafka connection.
 func AdminView(c *subcommand.Invocation, view api.View, id string) (remote.Response, error) {
 	return remote.Get(c, adminRoute(view, id))
+}
+
+// AdminViewAt is [AdminView] with the value of --admin.
+func AdminViewAt(from hostnet.Host, addr string, view api.View, id string) (remote.Response, error) {
+	return remote.GetAt(from, addr, adminRoute(view, id))
 }
 
 // AdminHistory is [Client.History] without a Kafka connection.
@@ -54,7 +60,7 @@ func (c *Client) View(ctx context.Context, view api.View, id string) (remote.Res
 
 	switch {
 	case c.usesAdmin:
-		return remote.GetAt(c.Kafka.Net, c.Kafka.AdminAddr, adminRoute(view, id))
+		return AdminViewAt(c.Kafka.Net, c.Kafka.AdminAddr, view, id)
 	case server.Kind == Broker:
 		return remote.Response{}, NoViewError{c.NeedsSidecarError("this report")}
 	}
