@@ -60,7 +60,7 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 	a.kubectl("label", "namespace", a.namespace, "pod-security.kubernetes.io/enforce-")
 	wait.NoError(t, func() error { // until the API server has loaded the policy and the webhook
 		spec, err := a.admit("identity: use, offset-sidecar/cluster: "+a.name,
-			"{containers: [{name: a, image: i, env: [{name: SECURITY_PROTOCOL, value: SASL_PLAINTEXT}]}]}")
+			"{containers: [{name: a, image: i, args: ['"+upstream+"'], env: [{name: SECURITY_PROTOCOL, value: SASL_PLAINTEXT}]}]}")
 		if err != nil {
 			return err
 		}
@@ -82,7 +82,7 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 		a.installChart(append(flags, "--set-json", c.setting)...)
 		wait.NoError(t, func() error {
 			spec, err := a.admit("offset-sidecar/cluster: "+a.name,
-				"{containers: [{name: a, image: i, env: [{name: SECURITY_PROTOCOL, value: SASL_PLAINTEXT}, "+
+				"{containers: [{name: a, image: i, args: ['"+upstream+"'], env: [{name: SECURITY_PROTOCOL, value: SASL_PLAINTEXT}, "+
 					"{name: B_SECURITY_PROTOCOL, value: SASL_SSL}]}]}")
 			if err != nil {
 				return err
