@@ -22,6 +22,7 @@ type Kind int
 const (
 	Wakeups       Kind = iota
 	SpreadWakeups      // of all threads together; only an Excess has this kind
+	AwakeThreads       // how many threads have woken up at all
 	Writes
 	CPU // in milliseconds
 )
@@ -53,6 +54,7 @@ func (e Excess) String() string {
 	format := map[Kind]string{
 		Wakeups:       "%s wakes up %.0f times a second, against %.0f when it was idle",
 		SpreadWakeups: "%s has %.0f extra wake-ups a second, spread over its threads, against %.0f when it was idle",
+		AwakeThreads:  "%s wakes up %.0f threads at once every few seconds, against at most %.0f when it was idle",
 		Writes:        "%s writes %.1f times a second, against %.1f when it was idle",
 		CPU:           "%s uses %.0f ms of CPU a second, against %.0f when it was idle",
 	}[e.Kind]
@@ -94,8 +96,10 @@ func (j *Judge) Excess() *Excess {
 	}
 
 	var all []Excess
-	if excess := j.spreadExcess(); excess != nil {
-		all = append(all, *excess)
+	for _, excess := range []*Excess{j.spreadExcess(), j.burstExcess()} {
+		if excess != nil {
+			all = append(all, *excess)
+		}
 	}
 	for measure, level := range typical(j.latest) {
 		if j.exceedsIdle(measure, level) {
@@ -141,7 +145,7 @@ func (j *Judge) exceedsIdle(measure Measure, level float64) bool {
 		return margin{2, 20}.isExceeded(level, idle)
 	case measure.Kind == Writes:
 		return margin{1.3, 0.6}.isExceeded(level, idle)
-	case isCompiler(measure.Thread):
+	case measure.Kind == AwakeThreads || isCompiler(measure.Thread):
 		return false
 	}
 	return large.isExceeded(level, idle) || small.isSteadilyExceeded(levelsOf(measure, j.latest), idle)

@@ -68,7 +68,9 @@ func TestWorkCountsHoweverItIsSpreadOverThreads(t *testing.T) {
 	inBursts := func(every int) func(int) Sample {
 		return func(second int) Sample {
 			if second%every == 0 {
-				return plus("pool-%d", 32, 32)(second)
+				burst := plus("pool-%d", 32, 32)(second)
+				burst[Measure{Kind: AwakeThreads}] = 32
+				return burst
 			}
 			return idle(second)
 		}
@@ -78,15 +80,16 @@ func TestWorkCountsHoweverItIsSpreadOverThreads(t *testing.T) {
 		at     func(second int) Sample
 		isBusy bool
 	}{
-		"idle":                           {idle, false},
-		"32 threads at 700 ms a call":    {plus("ThreadPoolEx_%d", 32, 45), true},
-		"48 threads on two connections":  {plus("pool-1-thread-%d", 48, 3), true},
-		"names without a common part":    {plus("%c", 20, 3), true},
-		"names like that of the poller":  {plus("Thread-%d", 48, 3), true},
-		"a new thread for each record":   {plus("%x-task", 1e6, 3), true},
-		"threads in step at 2 s a call":  {inBursts(2), true},
-		"a collection every six seconds": {inBursts(6), false},
-		"Java's compilers":               {plus("C%d CompilerThre", 3, 40), false},
+		"idle":                          {idle, false},
+		"32 threads at 700 ms a call":   {plus("ThreadPoolEx_%d", 32, 45), true},
+		"48 threads on two connections": {plus("pool-1-thread-%d", 48, 3), true},
+		"names without a common part":   {plus("%c", 20, 3), true},
+		"names like that of the poller": {plus("Thread-%d", 48, 3), true},
+		"a new thread for each record":  {plus("%x-task", 1e6, 3), true},
+		"threads in step at 2 s a call": {inBursts(2), true},
+		"threads in step at 6 s a call": {inBursts(6), true},
+		"a collection every 15 seconds": {inBursts(15), false},
+		"Java's compilers":              {plus("C%d CompilerThre", 3, 40), false},
 		"the polling moves into a pool": {
 			func(second int) Sample {
 				return spread(spread(Sample{}, "Thread-%d", 200, 200, second), "timer-%d", 10, 2, second)

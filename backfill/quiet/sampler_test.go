@@ -56,6 +56,7 @@ func TestSampleHasTheRatesSinceThePreviousOne(t *testing.T) {
 	f.thread("7", "9", "pool", 506)
 	f.thread("7", "10", "pool", 2)
 	want := Sample{{Kind: CPU}: 200, {Kind: Writes}: 15, {Wakeups, "C2 Compiler"}: 5, {Wakeups, "pool"}: 4}
+	want[Measure{Kind: AwakeThreads}] = 3
 	if got := s.Sample(now.Add(2*time.Second), processes); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

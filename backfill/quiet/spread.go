@@ -1,12 +1,16 @@
 package quiet
 
 import (
+	"slices"
 	"strings"
 	"unicode"
 )
 
 // Each thread of a large pool may have a name of its own, and wake up too rarely to count. So what the threads wake up
 // more often than when they were idle is also added up. A plain total would hide the work behind a thread that polls.
+
+// burstThreads is how many more threads than in any idle sample must be awake for a burst.
+const burstThreads = 8
 
 // isCompiler reports whether threads are Java's compilers. Those go on for minutes, and wake up least while they compile most.
 func isCompiler(thread string) bool { return strings.HasSuffix(thread, " CompilerThre") }
@@ -56,4 +60,20 @@ func (j *Judge) spreadExcess() *Excess {
 		return nil
 	}
 	return &Excess{Measure{Kind: SpreadWakeups}, middleMean(latest), idle}
+}
+
+// burstExcess returns an excess if the latest samples have two bursts, or nil. Threads whose calls take equally long wake up
+// in step, and so in too few samples to be typical. A timer that is frequent enough for two bursts is in the idle samples too.
+func (j *Judge) burstExcess() *Excess {
+	measure := Measure{Kind: AwakeThreads}
+	idle := slices.Max(append(levelsOf(measure, j.idleSamples), 0))
+	levels := levelsOf(measure, j.latest)
+
+	// One burst can reach into the next sample.
+	isBurst := func(level float64) bool { return level >= idle+burstThreads }
+	first := slices.IndexFunc(levels, isBurst)
+	if first < 0 || !slices.ContainsFunc(levels[min(first+2, len(levels)):], isBurst) {
+		return nil
+	}
+	return &Excess{measure, slices.Max(levels), idle}
 }

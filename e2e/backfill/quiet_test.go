@@ -35,16 +35,16 @@ func TestCopyThatCommitsAsItQueuesFinishesItsQueue(t *testing.T) {
 	s.expectExact(s.start(behindShell(s.slowApp("queues")), "--retries", "0"), "is busier than when it was idle")
 }
 
-// Each queue takes about 30 s, and no thread wakes up twice in a second.
+// Each queue takes about 50 s, and no thread wakes up twice in a second.
 func TestCopyWithAThreadPoolFinishesItsQueue(t *testing.T) {
 	t.Parallel()
-	for habit, count := range map[string]int{"pool": 750, "shares": 90} {
+	for habit, count := range map[string]int{"pool": 1200, "steps": 320, "shares": 140} {
 		t.Run(habit, func(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, rig.SharedLiveKafka(t), 1)
 			s.produce(0, make([]string, count+batchSize))
 			s.addRange(0, 0, int64(count))
-			s.expectExact(s.start(s.slowApp(habit), "--retries", "0"), "is busier than when it was idle")
+			s.expectExact(s.start(s.slowApp(habit), "--retries", "0", "--final-wait", "12s"), "is busier than when it was idle")
 		})
 	}
 }

@@ -4,6 +4,7 @@ It waits 50 ms for each record, and then prints "read MICROS P OFFSET". HABIT is
 
   queues   commits each record as it puts it into an unbounded queue, which SIGTERM loses
   pool     is like queues, with 32 threads that each wait 1.3 s for a record
+  steps    is like pool, with 5 s for a record, so that its threads wake up together
   shares   is like pool, with 48 threads that take turns on two connections, for 700 ms
   batches  waits for 400 records, or for 2 s, and commits them when they are done
   polls    is like batches, but its first full batch starts a thread that never rests
@@ -21,7 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 from confluent_kafka import Consumer
 
 habit, topic, group = sys.argv[1:]
-threads, connections, delay = {"pool": (32, 32, 1.3), "shares": (48, 2, 0.7)}.get(habit, (1, 1, 0.05))
+threads, connections, delay = {"pool": (32, 32, 1.3), "steps": (32, 32, 5), "shares": (48, 2, 0.7)}.get(habit, (1, 1, 0.05))
 connection = threading.Semaphore(connections)
 unprinted = []
 
