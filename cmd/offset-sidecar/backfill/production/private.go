@@ -30,8 +30,11 @@ type localGroup struct {
 func (c *Client) RefusePrivate(ctx context.Context, invocation *subcommand.Invocation) error {
 	// Either port may be out of reach: the admin port can be off, and the client port can need a login.
 	for _, local := range []*localGroup{askAdminPort(invocation, c.Group), askClientPort(ctx, invocation, c.Group)} {
-		if local == nil || !local.isPrivate() || sidecars.New(c.Kafka).MayServeCommands(ctx) {
+		if local == nil || !local.isPrivate() {
 			continue
+		}
+		if server, err := sidecars.New(c.Kafka).Identify(ctx, c.Group); err == nil && server.Kind != sidecars.Broker {
+			return nil
 		}
 		metadata, err := c.BrokerMetadata(ctx)
 		if err != nil {
