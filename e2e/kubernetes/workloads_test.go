@@ -237,3 +237,23 @@ func (a *app) rewindLive() {
 		}
 	}
 }
+
+// The Deployment follows the advice with which 'manifest' refuses private offsets on an emptyDir.
+func TestPrivateOffsetsOnAVolumeSurviveRecreate(t *testing.T) {
+	for mode, flag := range map[string]string{"off": "--bootstrap-expect=1", "import": "--auto-recover"} {
+		t.Run(mode, func(t *testing.T) {
+			a := newApp(t)
+			a.createSecret()
+			a.apply("{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: offsets}, " +
+				"spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}")
+			workload := strings.NewReplacer(
+				"  replicas:", "  strategy: {type: Recreate}\n  replicas:",
+				"      containers:", "      securityContext: {fsGroup: 65532}\n"+
+					"      volumes: [{name: offset-sidecar, persistentVolumeClaim: {claimName: offsets}}]\n      containers:",
+			).Replace(a.deploymentOf(a.name, "app: "+a.name, 1))
+
+			a.lossless("install", 1, func() { a.rollOut(a.manifest(current, workload, "--upstream-offsets="+mode, flag)) })
+			a.lossless("restart", 1, a.restart)
+		})
+	}
+}

@@ -36,7 +36,8 @@ func (w *workload) checkStorage(join []string) error {
 	return fmt.Errorf("with the --upstream-offsets modes off and import, the only copy of the offsets would be on an "+
 		"emptyDir, and be lost: %s %s. Do one of these:\n"+
 		"  - Remove those modes, so that Kafka has a copy.\n"+
-		"  - Run anchors, as in examples/kubernetes/anchors.yaml, and add --role client --join SERVICE-OF-THE-ANCHORS.\n"+
+		"  - Run anchors with those modes, as in examples/kubernetes/anchors.yaml, "+
+		"and add --role client --join SERVICE-OF-THE-ANCHORS.\n"+
 		"  - %s, and set securityContext.fsGroup so that the sidecar can write to it.\n"+
 		"If its pods have such offsets now, save them with 'groups export' first, and restore them with 'groups import'",
 		w, cause, w.adviseOnVolume())
