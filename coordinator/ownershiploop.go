@@ -39,6 +39,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 		MirrorEvery:           config.Every,
 		MirrorPromptly:        config.Promptly,
 		RequestTimeout:        c.config.CommitTimeout,
+		ExtraWait:             config.ExtraWait,
 		InitialRebalanceDelay: c.config.Group.InitialRebalanceDelay,
 		ReservedGroup:         c.mirror.OwnGroup(),
 		LocalOffsetsTopic:     localTopic,

@@ -31,7 +31,7 @@ func (c *Coordinator) lookUpTopics(r *Request) bool {
 	unreachable := c.upstreamUnreachable()
 	topics := group.Topics(c.topics)
 	if isOffsetFetch(r) {
-		topics = strictTopics{topics, c.state}
+		topics = strictTopics{Topics: topics, state: c.state, waited: r.Waited(time.Now())}
 	} else if unreachable {
 		return false
 	}
@@ -80,10 +80,12 @@ func (c *Coordinator) lacksID(topic string) bool {
 // strictTopics does not treat stale metadata as fresh just because the last upstream request failed.
 type strictTopics struct {
 	group.Topics
-	state *group.State
+	state  *group.State
+	waited time.Duration // a lookup since the request arrived is fresh, however long that has waited
 }
 
 func (t strictTopics) Fresh(name string, within time.Duration) bool {
+	within += t.waited
 	return t.Topics.Fresh(name, within) && t.state.StaleTopics([]string{name}, time.Now().Add(-within)) == nil
 }
 

@@ -103,6 +103,9 @@ func withWorkload(t *testing.T, load workload, test func(c *countedConsumer)) {
 		defer stop()
 		go NewLag(w.Coordinator, lag.Config{Every: 10 * time.Second}, w.Upstream).Run(ctx)
 
+		// A partition's first commit would be written at once, and so at the time of a request.
+		w.Upstream.MustRequest(w.T, commit("orders", 0))
+
 		// The odd milliseconds keep requests from coinciding with timers, which would leave their order to chance.
 		time.Sleep(5*time.Second + 3*time.Millisecond)
 		if load.isMember {

@@ -4,6 +4,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -121,8 +122,26 @@ func (c *call) poll(now time.Time) (outcome, time.Time, error) {
 		return outcome{}, c.timeout.deadline, nil
 	}
 
+	if c.mayAwaitUpstream() {
+		extended := c.timeout.deadline.Add(s.proxy.config.ExtraWait())
+		if now.Before(extended) {
+			return outcome{}, extended, nil
+		}
+
+		// A sidecar that is not active sends few requests, and may not have noticed that the brokers are slow.
+		s.proxy.upstream.RequestRefresh()
+	}
+
 	s.failRetriable(c)
 	return c.outcome, time.Time{}, nil
+}
+
+// mayAwaitUpstream reports whether a coordinator may have executed the call, and wait until the upstream cluster has
+// its change. The caller holds session.mu.
+func (c *call) mayAwaitUpstream() bool {
+	traits := api.TraitsOf(c.request)
+	isMirroredWrite := traits.WritesOffsets && traits.Strategy != api.Transaction
+	return isMirroredWrite && c.isInFlight() && c.session.proxy.config.ExtraWait != nil
 }
 
 // outcome is the response to a call: decoded, or a peer's frame without the size prefix. The zero value means none yet.

@@ -56,6 +56,8 @@ type Config struct {
 	Tracer          *tracing.Tracer // nil disables tracing
 	RecordLinks     bool            // link commit spans to the traces of fetched records; requires Tracer
 	CheckACLs       bool            // clients must log in, and have only their own upstream permissions (acls.go)
+	// ExtraWait, if set, returns how much longer than CommitTimeout the coordinator may wait for slow brokers.
+	ExtraWait func() time.Duration
 	// GuardOffsetsTopic keeps the upstream's __consumer_offsets from clients that do not log in themselves (lentlogin.go).
 	GuardOffsetsTopic bool
 	// Filter limits the clients of a backfill worker, and requires that Topic is nil. Other sidecars have none.

@@ -85,6 +85,7 @@ type Client struct {
 	security     *auth.Config
 	dial         auth.DialFunc
 	relays       relayPool
+	urgentSlots  chan struct{} // one token for each urgent request with a connection of its own
 	refreshNow   chan struct{}
 	closed       chan struct{}
 
@@ -158,6 +159,7 @@ func New(c Config) (*Client, error) {
 	}
 	client := &Client{
 		relays:       relayPool{pacing: make(chan struct{}, 1)},
+		urgentSlots:  make(chan struct{}, maxUrgentRequests),
 		log:          log,
 		config:       c,
 		seeds:        slices.Clone(c.Seeds),
@@ -291,11 +293,11 @@ func brokersRequest() *kmsg.MetadataRequest {
 // metadata sends req, which must name its topics, to any broker and updates the broker list from the response.
 func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
 	ask := c.hedgedMetadata
-	if c.pace.isSlow() {
+	if c.isPatient(ctx) {
 		ask = c.patientMetadata
 	}
 
-	ctx, cancel := dns.WithTimeout(ctx, c.pace.timeout(requestTimeout))
+	ctx, cancel := dns.WithTimeout(ctx, c.metadataTimeout(ctx, requestTimeout))
 	defer cancel()
 	req.AllowAutoTopicCreation = false
 	requested := time.Now()

@@ -19,6 +19,7 @@
 // arrives, without its partitions.
 //
 // Requests have short timeouts, and Metadata requests are hedged, unless the whole cluster has proved slow (slow.go).
+// Those that a client may be waiting for get a connection of their own (urgent.go).
 //
 // [Client.Decide] holds an election in an upstream topic, and is the only function that creates one.
 //

@@ -96,6 +96,9 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	if join, joins := req.(*kmsg.JoinGroupRequest); joins {
 		return c.join(ctx, join)
 	}
+	if response, err := c.sendUrgently(ctx, req); !errors.Is(err, errUsualWay) {
+		return response, err
+	}
 	if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && len(fetch.Topics) > 0 {
 		req = withDummyTopicIDs(fetch)
 	}

@@ -390,7 +390,7 @@ func (c *Client) refreshTopicsLoop(ctx context.Context) {
 // fetchTopics fetches topics by name and by id, in as many requests as needed.
 func (c *Client) fetchTopics(ctx context.Context, names []string, ids [][16]byte) error {
 	if c.metadataVersion.Load() < 0 {
-		ctx, cancel := context.WithTimeout(ctx, c.pace.timeout(refreshTimeout))
+		ctx, cancel := context.WithTimeout(ctx, c.metadataTimeout(ctx, refreshTimeout))
 		defer cancel()
 		if err := c.fetchBrokers(ctx); err != nil {
 			return err
@@ -420,7 +420,7 @@ func (c *Client) fetchTopics(ctx context.Context, names []string, ids [][16]byte
 }
 
 func (c *Client) fetchTopicBatch(ctx context.Context, names []string, ids [][16]byte) error {
-	ctx, cancel := context.WithTimeout(ctx, c.pace.timeout(refreshTimeout))
+	ctx, cancel := context.WithTimeout(ctx, c.metadataTimeout(ctx, refreshTimeout))
 	defer cancel()
 
 	req := kmsg.NewPtrMetadataRequest()

@@ -30,6 +30,9 @@ const (
 	// names itself as the coordinator and serves old offsets, but cannot write. So only a successful commit or
 	// rebalance renews the entry.
 	coordinatorCacheTTL = 15 * time.Second
+	// expiredCoordinatorTTL is how much longer the entry is kept for urgent requests. Like kgo, they trust it as long as
+	// its broker is listed.
+	expiredCoordinatorTTL = time.Minute
 )
 
 // errSendDeadline means that the send deadline had passed, so the request was not sent.
@@ -106,6 +109,9 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	if known && time.Now().Before(cached.until) {
 		return cached.addr, nil
 	}
+	if known && api.IsUrgent(ctx) && time.Since(cached.until) < expiredCoordinatorTTL && c.isListed(cached.addr) {
+		return cached.addr, nil
+	}
 
 	addr, err := c.findCoordinator(ctx, group)
 	if err != nil {
@@ -116,11 +122,11 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	defer c.relays.mu.Unlock()
 	now := time.Now()
 	for id, p := range c.relays.coordinators {
-		if !now.Before(p.until) {
+		if now.Sub(p.until) >= expiredCoordinatorTTL {
 			delete(c.relays.coordinators, id)
 		}
 	}
-	if cached, known := c.relays.coordinators[group]; known { // a concurrent lookup finished first
+	if cached := c.relays.coordinators[group]; now.Before(cached.until) { // a concurrent lookup finished first
 		return cached.addr, nil
 	}
 	if c.relays.coordinators == nil {
@@ -139,7 +145,7 @@ func (c *Client) findCoordinator(ctx context.Context, group string) (string, err
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.CoordinatorKey = group
 	req.CoordinatorKeys = []string{group}
-	response, err := c.groupClients.get().Request(ctx, req)
+	response, err := c.askAnyBroker(ctx, req)
 	if err != nil {
 		return "", c.classifyError(ctx, req, err)
 	}
@@ -287,11 +293,13 @@ func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn,
 		conn.retireAt = time.Now().Add(time.Until(expiry) / 2)
 	}
 	req := kmsg.NewPtrApiVersionsRequest() // version 0, which all brokers support
+	sentAt := time.Now()
 	response, err := conn.roundTrip(ctx, "", req, time.Time{})
 	if err != nil {
 		_ = conn.Close()
 		return nil, true, err
 	}
+	c.pace.noteRoundTrip(time.Since(sentAt))
 	conn.versions = map[int16]int16{}
 	for _, k := range response.(*kmsg.ApiVersionsResponse).ApiKeys {
 		conn.versions[k.ApiKey] = k.MaxVersion

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -20,6 +21,9 @@ import (
 const (
 	slowLatency    = 2 * time.Second  // a Metadata request that takes longer shows a slow cluster
 	patientTimeout = 20 * time.Second // for a patient request, with its dial
+
+	roundTripKeptFor = 15 * time.Second // before a faster one replaces it
+	maxExtraWait     = 10 * time.Second // keeps a response within the clients' own timeouts
 )
 
 // pace is what the client knows about the speed of the brokers. It is safe for concurrent use.
@@ -27,6 +31,31 @@ type pace struct {
 	latency  atomic.Int64  // of the last successful Metadata request, other than a list; 0 after a patient one has failed
 	checking atomic.Bool   // checkIfSlow is running
 	turn     atomic.Uint32 // selects the broker for patient requests while there is no lastResponder
+
+	slowest atomic.Pointer[roundTrip] // of the recent requests whose time is measured
+}
+
+type roundTrip struct {
+	took time.Duration
+	at   time.Time
+}
+
+// noteRoundTrip records how long a broker has taken to respond. If calls overlap, any of them may count.
+func (p *pace) noteRoundTrip(took time.Duration) {
+	last := p.slowest.Load()
+	if last == nil || took >= last.took || time.Since(last.at) > roundTripKeptFor {
+		p.slowest.Store(&roundTrip{took: took, at: time.Now()})
+	}
+}
+
+// ExtraWait returns how much longer than usual to wait for something that needs the brokers: four times their slowest
+// recent response, but at most 10 s.
+func (c *Client) ExtraWait() time.Duration {
+	slowest := c.pace.slowest.Load()
+	if slowest == nil {
+		return 0
+	}
+	return min(4*slowest.took, maxExtraWait)
 }
 
 func (p *pace) isSlow() bool { return time.Duration(p.latency.Load()) > slowLatency }
@@ -44,8 +73,20 @@ func (p *pace) timeout(usual time.Duration) time.Duration {
 	return usual
 }
 
+// isPatient reports whether a Metadata request goes to one broker, on a connection of its own.
+func (c *Client) isPatient(ctx context.Context) bool { return c.pace.isSlow() || api.IsUrgent(ctx) }
+
+// metadataTimeout returns usual, or more for a patient request.
+func (c *Client) metadataTimeout(ctx context.Context, usual time.Duration) time.Duration {
+	if c.isPatient(ctx) {
+		return patientTimeout
+	}
+	return usual
+}
+
 // noteLatency records how long a Metadata request has taken.
 func (c *Client) noteLatency(latency time.Duration) {
+	c.pace.noteRoundTrip(latency)
 	c.pace.latency.Store(int64(latency))
 	c.groupClients.setPatient(c.pace.isSlow())
 }

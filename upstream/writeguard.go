@@ -39,6 +39,11 @@ func isUnfenced(frame []byte) bool {
 		return false
 	}
 	req, err := wire.DecodeRequest(header, frame)
+	return err != nil || isUnfencedRequest(req)
+}
+
+// isUnfencedRequest is isUnfenced for a decoded request.
+func isUnfencedRequest(req kmsg.Request) bool {
 	commit, commits := req.(*kmsg.OffsetCommitRequest)
-	return err != nil || !commits || commit.MemberID == ""
+	return api.TraitsOf(req).WritesOffsets && (!commits || commit.MemberID == "")
 }

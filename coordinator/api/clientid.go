@@ -40,3 +40,13 @@ func WithPacing(ctx context.Context) context.Context {
 
 // IsPaced reports whether ctx comes from WithPacing.
 func IsPaced(ctx context.Context) bool { return ctx.Value(pacingKey{}) != nil }
+
+type urgencyKey struct{}
+
+// WithUrgency marks the requests that a client may be waiting for, which must not queue behind others.
+func WithUrgency(ctx context.Context) context.Context {
+	return context.WithValue(ctx, urgencyKey{}, true)
+}
+
+// IsUrgent reports whether ctx comes from WithUrgency.
+func IsUrgent(ctx context.Context) bool { return ctx.Value(urgencyKey{}) != nil }

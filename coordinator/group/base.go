@@ -86,6 +86,24 @@ func (s *State) Bases(id string) map[Partition]Base {
 	return bases
 }
 
+// Base returns one partition's base. It is on the path of every commit, and does not allocate.
+func (s *State) Base(id string, p Partition) Base {
+	position := p.Index % basesPerRecord
+	r := kbin.Reader{Src: s.bases[id][Partition{p.Topic, p.Index - position}]}
+	if len(r.Src) == 0 || r.Int16() != baseVersion {
+		return BaseAt(-1)
+	}
+
+	for i := int32(0); len(r.Src) > 0; i++ {
+		stored := r.Varlong()
+		sent := stored + r.Varlong()
+		if i == position {
+			return Base{stored, sent}
+		}
+	}
+	return BaseAt(-1)
+}
+
 // RecordSent records that offsets are about to be written upstream.
 func (e Editor) RecordSent(id string, offsets []Offset) {
 	e.updateBases(id, offsets, func(b *Base, offset int64) { b.Sent = offset })

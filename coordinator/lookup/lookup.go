@@ -45,14 +45,44 @@ type Member struct {
 }
 
 // Describe returns the type and members of a group of any type.
-func Describe(ctx context.Context, upstream api.Requester, id string) (g Group, err error) {
+func Describe(ctx context.Context, upstream api.Requester, id string) (Group, error) {
+	return describe(ctx, upstream, id, func() (Group, error) { return describeOtherTypes(ctx, upstream, id) })
+}
+
+// DescribeAtOnce is like Describe, but asks for all types together. That saves a round trip if the group is not a
+// classic one or does not exist, and costs three requests otherwise.
+func DescribeAtOnce(ctx context.Context, upstream api.Requester, id string) (Group, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	var other Group
+	var otherErr error
+	var asking panics.WaitGroup
+	asking.Go(func() { other, otherErr = describeOtherTypes(ctx, upstream, id) })
+
+	g, err := describe(ctx, upstream, id, func() (Group, error) {
+		asking.Wait()
+		return other, otherErr
+	})
+
+	// Cancelling a request closes its connection, so that is done only after an error.
+	if err != nil {
+		cancel()
+	}
+	asking.Wait()
+	return g, err
+}
+
+// describe describes a classic group, and calls otherTypes if there is none.
+func describe(ctx context.Context, upstream api.Requester, id string,
+	otherTypes func() (Group, error)) (g Group, err error) {
 	described, err := DescribeClassic(ctx, upstream, id, true)
 	if err != nil {
 		return g, err
 	}
 
 	if described.State == "Dead" {
-		g, err = describeOtherTypes(ctx, upstream, id)
+		g, err = otherTypes()
 		if g.Type == api.NoGroup && LacksRead(described.AuthorizedOperations) {
 			g.ReadDenied = true
 		}

@@ -54,6 +54,8 @@ type Action struct {
 	Group string
 	Claim Claim // the member to act as
 
+	Urgent bool // a request may have to wait for it, so it should not queue behind other groups' actions
+
 	Topics     []string           // to refresh, or to get pending offsets for
 	TopicIDs   [][16]byte         // further topics to get pending offsets for
 	Offsets    []group.Offset     // to commit; -1 stands for none
@@ -69,6 +71,9 @@ type Action struct {
 
 	// Options of Read.
 	OnlyIfUnclaimed  bool // skip the pending and absent offsets if the placeholder is in the group
+	MembersOnly      bool // skip the offsets
+	AtOnce           bool // get the offsets without waiting for the description
+	MayBeOtherType   bool // nothing suggests that the group is a classic one
 	Fenced           bool // someone has taken the placeholder over, so one without a cluster id is theirs
 	WithConfig       bool // add the group's consumer.* configuration
 	WithLogStarts    bool // add the start of each partition of Topics, and of the topics in which it has offsets

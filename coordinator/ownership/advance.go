@@ -9,6 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
+// slowExtraWait is the Config.ExtraWait above which every action is urgent.
+const slowExtraWait = 400 * time.Millisecond
+
 // advance starts the entry's next action if one is due, and otherwise sets its timer or forgets it. It derives what to
 // do from the state alone, so calling it too often does no harm.
 func (m *Machine) advance(e *entry) {
@@ -80,7 +83,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 		return nil
 	}
 
-	if !m.isCurrent(e.id, record) || m.wantsImport(e) {
+	if !m.isCurrent(e.id, record) || (m.wantsImport(e) && !m.writeHasTurn(e)) {
 		return m.nextImport(e, owner, record)
 	}
 
@@ -117,6 +120,9 @@ func (m *Machine) start(e *entry, a *Action) *Action {
 	a.sequence = m.nextSequence()
 	a.cluster = m.cfg.UpstreamID()
 
+	// Where actions are slow, the next request is likely to arrive during one.
+	a.Urgent = m.isAwaited(e) || a.Kind == ReadPending || m.cfg.ExtraWait() > slowExtraWait
+
 	m.out.Actions = append(m.out.Actions, a)
 	return a
 }
@@ -140,6 +146,7 @@ func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
 	}
 
 	e.action = nil
+	e.lastKind = a.Kind
 	m.finish(e, a, r)
 	if m.isAwaited(e) {
 		m.wake(e.id)

@@ -12,6 +12,8 @@ type entry struct {
 	id     string
 	action *Action // in flight; nil if there is none
 
+	lastKind ActionKind // of the last action that has ended
+
 	claim      claim      // the placeholder member
 	sync       syncState  // the offsets to mirror
 	obstacle   obstacle   // what keeps the sidecars from using the group upstream

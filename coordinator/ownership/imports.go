@@ -229,6 +229,7 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 		if e.demand.intent == toJoinConsumer {
 			a.ProbeProtocol = true
 		}
+		m.shortenRead(e, a, record)
 		return a
 	}
 
@@ -239,6 +240,18 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 	precedesRelease := m.now.Sub(e.usage.at) >= m.cfg.IdleAfter
 	a.OnlyIfUnclaimed = wasProtected && !m.Owner(e.id).Transactional() && !precedesRelease
 	return a
+}
+
+// shortenRead saves round trips in a Read that a request waits for.
+func (m *Machine) shortenRead(e *entry, a *Action, record importRecord) {
+	exists := m.state.Info(e.id).Exists
+	a.MayBeOtherType = !exists && e.demand.upstreamType != api.ClassicGroup
+
+	// Such a fetch is relayed.
+	a.MembersOnly = e.demand.intent == toFetch && !exists && record.state == notImported
+
+	// A member that joins must see the last commit of one that has just left, so its offsets are read afterwards.
+	a.AtOnce = !e.demand.intent.joins() && !e.isBlocked()
 }
 
 // finishRead imports a group, compares it, or finds that others have it.
@@ -280,6 +293,11 @@ func (m *Machine) foundVacant(e *entry, owner Owner, a *Action, r *Result) bool 
 	wanted := noIntent
 	if m.wantsImport(e) {
 		wanted = e.demand.intent
+	}
+
+	// A request that has arrived during such a Read may need the offsets.
+	if a.MembersOnly {
+		return wanted <= toFetch && !m.state.Info(e.id).Exists
 	}
 
 	if m.hasNewestOffsets(e.id, record) {

@@ -29,6 +29,8 @@ type Config struct {
 	MirrorPromptly bool
 	// RequestTimeout limits how long a request waits.
 	RequestTimeout time.Duration
+	// ExtraWait is added to that. It is a few of the upstream cluster's round trips. It may be nil.
+	ExtraWait func() time.Duration
 	// InitialRebalanceDelay is [group.Config.InitialRebalanceDelay].
 	InitialRebalanceDelay time.Duration
 	// ReservedGroup is the sidecars' own upstream group, which never migrates. Nor do its scoped forms.
@@ -124,6 +126,9 @@ func New(cfg Config, state *group.State) *Machine {
 	cfg.MaxClaims = cmp.Or(cfg.MaxClaims, DefaultMaxClaims)
 	cfg.MaxBacklog = cmp.Or(cfg.MaxBacklog, DefaultMaxBacklog)
 	cfg.IdleAfter = cmp.Or(cfg.IdleAfter, DefaultIdleAfter)
+	if cfg.ExtraWait == nil {
+		cfg.ExtraWait = func() time.Duration { return 0 }
+	}
 
 	m := &Machine{cfg: cfg, state: state, activation: activation{timers: newTimers()}}
 	state.SetDeleteHook(m.beforeDelete)

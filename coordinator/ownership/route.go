@@ -280,10 +280,13 @@ func (m *Machine) WaitForMigration(now time.Time, r *Request) Decision {
 	return timeout(r.Body)
 }
 
+// WaitLimit returns how long a request may wait for the upstream cluster.
+func (m *Machine) WaitLimit() time.Duration { return m.cfg.RequestTimeout + m.cfg.ExtraWait() }
+
 // beginWait starts a request's wait, if it has not begun, and returns when it ends.
 func (m *Machine) beginWait(r *Request) time.Time {
 	r.Wait.Begin(m.now)
-	limit := m.cfg.RequestTimeout
+	limit := m.WaitLimit()
 	if isMemberHeartbeat(r.Body) {
 		limit = min(limit, quirks.MaxHeartbeatWait)
 	}

@@ -45,11 +45,12 @@ type syncState struct {
 	changes   map[group.Partition]change
 	behind    period // changes have yet to be written
 	overdue   bool   // they are written without waiting for writeInterval
+	awaited   bool   // a response waits for them; implies overdue
+	checked   bool   // their topics have just been refreshed; implies overdue
 	loadRound uint64 // the last round of the load measurement in which the group has committed
 
 	batch         map[group.Partition]change // nil between batches
 	batchSequence uint64                     // when the last batch began
-	batchChecked  bool                       // its topics have been refreshed
 	rejected      error                      // why it has skipped some offsets
 	denied        deniedTopics               // those that the last complete batch has skipped
 	wroteAt       time.Time                  // when it ended
@@ -65,6 +66,14 @@ func (s *syncState) isBehind() bool { return s.behind.holds }
 func (s *syncState) isUpToDate() bool { return s.phase == known && !s.isBehind() }
 
 func (s *syncState) hasBatch() bool { return s.batch != nil }
+
+// hasSkipped reports whether a partition's offset was not written because the partition no longer exists. It applies
+// only to an offset that the upstream cluster lacks.
+func (s *syncState) hasSkipped(p group.Partition) bool {
+	_, isChanged := s.changes[p]
+	_, isInBatch := s.batch[p]
+	return s.phase == known && s.rejected == nil && !isChanged && !isInBatch
+}
 
 // hasChangesBefore reports whether a commit from before the given sequence number has yet to be written.
 func (s *syncState) hasChangesBefore(sequence uint64) bool {
@@ -135,6 +144,8 @@ func (s *syncState) addChange(p group.Partition, c change) (isNew bool) {
 // dropChanges forgets all that was to be written or deleted.
 func (s *syncState) dropChanges() {
 	s.changes = nil
+	s.awaited = false
+	s.checked = false
 	s.batch = nil
 	s.toDelete = nil
 }
@@ -147,11 +158,26 @@ func (s *syncState) cancelDeletions(isCancelled func(group.Partition) bool) {
 func (s *syncState) startBatch(sequence uint64) {
 	s.batch = s.changes
 	s.batchSequence = sequence
-	s.batchChecked = false
 	s.rejected = nil
 
 	s.changes = nil
 	s.overdue = false
+	s.awaited = false
+	s.checked = false
+}
+
+// hurry has the changes written next, if there are any, because a response waits for them.
+func (s *syncState) hurry() {
+	if len(s.changes) > 0 || s.phase == overflowed {
+		s.overdue = true
+		s.awaited = true
+	}
+}
+
+// noteCheck records that the topics of the changes are being refreshed, after which they are written.
+func (s *syncState) noteCheck() {
+	s.overdue = true
+	s.checked = true
 }
 
 func (s *syncState) removeFromBatch(p group.Partition) { delete(s.batch, p) }

@@ -45,16 +45,12 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 	}
 
 	if !e.sync.hasBatch() {
-		m.changedOffsets -= len(e.sync.changes)
-		e.sync.startBatch(m.nextSequence())
-	}
-
-	// If a topic has been recreated, the offsets of the old one must not be written to it.
-	if !e.sync.batchChecked {
-		e.sync.batchChecked = true
-		if topics := m.staleTopicsOfBatch(e); len(topics) > 0 {
+		if topics := m.topicsToCheck(e); len(topics) > 0 {
+			e.sync.noteCheck()
 			return &Action{Kind: Check, Topics: topics}
 		}
+		m.changedOffsets -= len(e.sync.changes)
+		e.sync.startBatch(m.nextSequence())
 	}
 
 	offsets := m.fillWrite(e, owner)
@@ -70,10 +66,16 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 	return &Action{Kind: Write, Claim: e.claim.member, Offsets: offsets}
 }
 
-// staleTopicsOfBatch returns the topics of the batch whose metadata is older than TopicsFreshFor.
-func (m *Machine) staleTopicsOfBatch(e *entry) []string {
+// topicsToCheck returns the topics of the changes whose metadata is older than TopicsFreshFor. If a topic has been
+// recreated, the offsets of the old one must not be written to it. A response does not wait for that check: its commit
+// is as recent as it would be on Kafka alone, and checkRecreatedTopics corrects any older one.
+func (m *Machine) topicsToCheck(e *entry) []string {
+	if e.sync.checked || e.sync.awaited {
+		return nil
+	}
+
 	topics := map[string]bool{}
-	for p := range e.sync.batch {
+	for p := range e.sync.changes {
 		topics[p.Topic] = true
 	}
 	return m.state.StaleTopics(slices.Collect(maps.Keys(topics)), m.now.Add(-TopicsFreshFor))

@@ -139,6 +139,7 @@ func (s *Sidecar) mirrorConfig(c *core, last ownership.Recovery) mirror.Config {
 		}
 		return metadata.ClusterID
 	}
+	config.ExtraWait, config.RefreshUrgently = s.upstream.ExtraWait, s.upstream.RefreshUrgently
 	config.PeerIsActive = func() bool {
 		_, active, _ := c.node.Active()
 		return active != c.node.ID() && c.node.HasActive()

@@ -231,6 +231,7 @@ func (s *Sidecar) openProxy() error {
 		MaxConnections:   s.maxConnections(),
 		UpstreamTimeout:  c.UpstreamTimeout,
 		CommitTimeout:    s.config.Coordinator.CommitTimeout,
+		ExtraWait:        s.upstream.ExtraWait,
 		Logger:           s.logger,
 		Tracer:           s.tracer,
 		RecordLinks:      s.config.Tracing.RecordLinks,

@@ -20,7 +20,11 @@ func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGro
 
 // describe is Describe with the options of an action.
 func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.UpstreamGroup, error) {
-	described, err := lookup.Describe(ctx, m.upstream, a.Group)
+	describe := lookup.Describe
+	if a.MayBeOtherType {
+		describe = lookup.DescribeAtOnce
+	}
+	described, err := describe(ctx, m.upstream, a.Group)
 	g := ownership.UpstreamGroup{
 		Type:              described.Type,
 		Members:           described.Others,

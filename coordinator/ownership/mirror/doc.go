@@ -8,7 +8,7 @@
 //	release.go       the last sidecar releases all groups as it stops
 //	status.go        metrics, and the summary that 'status' and 'doctor' show
 //
-//	actions.go       one function for each kind of action; also read.go, join.go, configs.go and pauses.go
+//	actions.go       one function for each kind of action; also read.go, stable.go, join.go, configs.go and pauses.go
 //	placeholder.go   the placeholder member, and its requests once it has joined
 //	describe.go      which member of an upstream group is this cluster's placeholder
 //	identity.go      the client id, which names a sidecar's pod

@@ -196,7 +196,7 @@ func TestGroupWaitsUntilUpstreamCanCreateItsOffsetsTopic(t *testing.T) {
 func TestPermanentlyRejectedOffsetsAreLoggedOnce(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.InvalidRequest.Code, coordinatortest.IsCommit)
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
 		time.Sleep(10 * time.Hour)
 		if logged := strings.Count(w.LogOutput.String(), "group=g"); logged > 2 {
 			t.Errorf("the log has %d lines on the group:\n%.2000s", logged, w.LogOutput.String())

@@ -252,6 +252,7 @@ func TestUnclaimedGroupsAreMirroredAfterFailure(t *testing.T) {
 func TestClaimIsKeptWhileUpstreamRejectsOffsets(t *testing.T) {
 	for _, code := range []int16{kerr.TopicAuthorizationFailed.Code, kerr.UnknownTopicOrPartition.Code} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
 			w.Upstream.Reject("g", code, coordinatortest.IsCommit)
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 			w.joinLocally("g")

@@ -56,6 +56,10 @@ type Config struct {
 	ClusterID func() string
 	// KafkaID returns the upstream cluster id, or "" while it is unknown.
 	KafkaID func() string
+	// ExtraWait is that of [ownership.Config].
+	ExtraWait func() time.Duration
+	// RefreshUrgently, if set, replaces [Loop.Refresh] in an urgent action.
+	RefreshUrgently func(ctx context.Context, names []string, ids [][16]byte) error
 	// Peers is true if there are other sidecars, or may be.
 	Peers bool
 	// PeerIsActive reports whether another sidecar of this cluster is active.
@@ -89,7 +93,7 @@ type Mirror struct {
 	contested atomic.Bool                  // see Contested
 	served    atomic.Bool                  // the wait of a new cluster is over
 
-	largeReads chan struct{} // one token for each large readPending in flight
+	largeReads chan struct{} // one token for each large fetchStable in flight
 
 	findings sharedFindings
 
@@ -116,6 +120,9 @@ func New(config Config, localTopic bool, loop Loop, upstream api.Requester, logg
 
 // Start carries out an action in the background, and reports its result to the Machine of the given term.
 func (m *Mirror) Start(ctx context.Context, term uint64, a *ownership.Action) {
+	if a.Urgent {
+		ctx = api.WithUrgency(ctx)
+	}
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	m.mu.Lock()
 	m.actions[a] = cancel

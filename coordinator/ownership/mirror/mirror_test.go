@@ -396,6 +396,9 @@ func TestNoUpstreamErrorHarmsGroup(t *testing.T) {
 				continue
 			}
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				if request == "OffsetCommit" { // a partition's first commit would wait for it
+					w.ExpectEqual(w.SubmitAndWait(commit("orders", 4), time.Second), "NONE")
+				}
 				w.Upstream.WithLock(func() { w.Upstream.ErrorCodes[request] = code })
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 				time.Sleep(40 * time.Second)

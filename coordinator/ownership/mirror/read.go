@@ -1,29 +1,39 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 )
 
 // logStartTimeout is short, because most reads can do without the partitions that have no leader.
 const logStartTimeout = 5 * time.Second
 
-// Reading pending offsets takes about 200 bytes for each partition of a group's topics, even if it has few offsets.
-const (
-	largeReadPartitions = 1000
-	maxLargeReads       = 4 // in flight
-)
-
 // read describes a group and, if the sidecars could claim it, gets its offsets and whatever else the action asks for.
 func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Result) (err error) {
+	getOffsets := func() error { return m.readOffsets(ctx, a, r) }
+	if a.AtOnce && !a.MembersOnly {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+
+		var early ownership.Result
+		wait := inBackground(func() error { return m.readCommittedAndPending(ctx, a, &early) })
+		getOffsets = func() error {
+			err := wait()
+			early.Group, early.NoConsumerProtocol = r.Group, r.NoConsumerProtocol
+			*r = early
+			return err
+		}
+	}
+
 	r.Group, err = m.describe(ctx, a)
 	if err != nil {
 		return err
@@ -34,17 +44,11 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 	if a.ProbeProtocol && othersWantIt {
 		r.NoConsumerProtocol = m.lacksConsumerProtocol(ctx, a.Group)
 	}
-	if isTaken {
+	if isTaken || a.MembersOnly {
 		return nil
 	}
 
-	hasPlaceholder := r.Group.HasOwnPlaceholder()
-	if a.OnlyIfUnclaimed && hasPlaceholder {
-		err = m.readCommitted(ctx, a, r)
-	} else {
-		err = m.readCommittedAndPending(ctx, a, r)
-	}
-	if err != nil {
+	if err := getOffsets(); err != nil {
 		return err
 	}
 	if a.WithLogStarts {
@@ -52,7 +56,7 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 	}
 
 	// Nobody renews a leftover placeholder. If it has expired during the read, it may not have kept others out.
-	isLeftover := hasPlaceholder && a.Claim == ownership.Claim{}
+	isLeftover := r.Group.HasOwnPlaceholder() && a.Claim == ownership.Claim{}
 	if isLeftover {
 		after, err := m.describe(ctx, a)
 		if err != nil {
@@ -68,6 +72,26 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 		r.Config, r.ConfigErr = m.readConfig(ctx, a.Group)
 	}
 	return nil
+}
+
+// inBackground starts f, and returns a function that waits for its result.
+func inBackground(f func() error) (wait func() error) {
+	var err error
+	var running panics.WaitGroup
+	running.Go(func() { err = f() })
+
+	return func() error {
+		running.Wait()
+		return err
+	}
+}
+
+// readOffsets gets the offsets of a group that has been described.
+func (m *Mirror) readOffsets(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
+	if a.OnlyIfUnclaimed && r.Group.HasOwnPlaceholder() {
+		return m.readCommitted(ctx, a, r)
+	}
+	return m.readCommittedAndPending(ctx, a, r)
 }
 
 // readCommitted gets a group's committed offsets. It refreshes their topics unless that was done a moment ago, because
@@ -92,30 +116,25 @@ func (m *Mirror) readCommitted(ctx context.Context, a *ownership.Action, r *owne
 }
 
 // readCommittedAndPending is like readCommitted, but also finds the offsets that are in open transactions. It must name
-// every partition for that, so it always refreshes the topics.
+// every partition for that, so it always refreshes the topics. The requests are sent together, and some again if the
+// group's topics turn out to be others than expected.
 func (m *Mirror) readCommittedAndPending(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
-	if err := m.fetchOffsets(ctx, a.Group, r); err != nil {
+	waitForOffsets := inBackground(func() error { return m.fetchOffsets(ctx, a.Group, r) })
+	names := sortedUnique(a.Topics)
+	stable, stableErr := m.refreshAndFetchStable(ctx, a, names)
+	if err := cmp.Or(waitForOffsets(), stableErr); err != nil {
 		return err
 	}
 
-	names := topicsToRead(a, r.Offsets)
-	if err := m.refreshTopics(ctx, slices.Clone(names), a.TopicIDs); err != nil {
-		return err
-	}
-
-	for _, id := range a.TopicIDs {
-		name, known := m.loop.Topics().TopicName(id)
-		if !known {
-			// Result.Checked lists an unknown topic by its id.
-			name = string(id[:])
+	if all := topicsToRead(a, r.Offsets); len(all) > len(names) {
+		if stable, stableErr = m.refreshAndFetchStable(ctx, a, all); stableErr != nil {
+			return stableErr
 		}
-		names = append(names, name)
 	}
-	r.Checked = sortedUnique(names)
 
-	err := m.readPending(ctx, a.Group, r)
+	stable.mergeInto(r)
 	m.addTopicIDs(r.Offsets)
-	return err
+	return nil
 }
 
 // fetchOffsets gets a group's offsets in all upstream topics, and the copy of its pauses.
@@ -160,6 +179,9 @@ func (m *Mirror) refreshTopics(ctx context.Context, names []string, ids [][16]by
 	if len(names) == 0 && len(ids) == 0 {
 		return nil
 	}
+	if api.IsUrgent(ctx) && m.Config.RefreshUrgently != nil {
+		return m.Config.RefreshUrgently(ctx, slices.DeleteFunc(names, m.isLocalTopic), ids)
+	}
 	return m.loop.Refresh(ctx, names, ids)
 }
 
@@ -169,84 +191,6 @@ func (m *Mirror) addTopicIDs(offsets []group.Offset) {
 	for i := range offsets {
 		offsets[i].TopicID, _, _ = topics.Topic(offsets[i].Topic)
 	}
-}
-
-// readPending asks by name for the stable offset of each partition of the topics in r.Checked. A fetch of all offsets
-// omits hidden topics, and partitions that have only a pending offset (OffsetMetadataManager.fetchAllOffsets).
-func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result) error {
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Group = id
-	req.RequireStable = true
-
-	var partitionCounts []int32 // of each topic in req
-	totalPartitions := 0
-	for _, name := range r.Checked {
-		if m.isLocalTopic(name) {
-			continue
-		}
-
-		// In the other order, a topic that becomes visible between the two lookups would be skipped.
-		if m.loop.Topics().IsHidden(name, [16]byte{}) {
-			r.Hidden = append(r.Hidden, name)
-			continue
-		}
-		if _, count, known := m.loop.Topics().Topic(name); known {
-			req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: name})
-			partitionCounts = append(partitionCounts, count)
-			totalPartitions += int(count)
-		}
-	}
-	if len(req.Topics) == 0 {
-		return nil
-	}
-
-	// Large reads take turns, to bound their memory. Many may wait here, so the partitions are listed only afterwards.
-	if totalPartitions > largeReadPartitions {
-		select {
-		case m.largeReads <- struct{}{}:
-			defer func() { <-m.largeReads }()
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	for i, count := range partitionCounts {
-		req.Topics[i].Partitions = make([]int32, count)
-		for index := range count {
-			req.Topics[i].Partitions[index] = index
-		}
-	}
-
-	return m.fetchStable(ctx, req, r)
-}
-
-// fetchStable sends the request of readPending, and merges its response into r, which has the offsets of a first fetch.
-func (m *Mirror) fetchStable(ctx context.Context, req *kmsg.OffsetFetchRequest, r *ownership.Result) error {
-	positions := make(map[group.Partition]int, len(r.Offsets))
-	for i, o := range r.Offsets {
-		positions[o.Partition] = i
-	}
-
-	r.Absent = map[group.Partition]bool{}
-	return lookup.FetchEach(ctx, m.upstream, req, func(o group.Offset, code int16) {
-		i, inFirstFetch := positions[o.Partition]
-		switch {
-		case code == kerr.UnstableOffsetCommit.Code:
-			r.Pending = append(r.Pending, o.Partition)
-		case code == kerr.TopicAuthorizationFailed.Code && o.Index == 0:
-			// Every partition of the topic has this code, so the first one stands for all.
-			r.Hidden = append(r.Hidden, o.Topic)
-		case code != 0:
-			// The result of the first fetch stands.
-		case o.Offset == -1:
-			// An offset is certainly absent only if both fetches agree.
-			r.Absent[o.Partition] = !inFirstFetch || r.Offsets[i].Offset == -1
-		case inFirstFetch:
-			r.Offsets[i] = o
-		default:
-			// It was committed between the two fetches.
-			r.Offsets = append(r.Offsets, o)
-		}
-	})
 }
 
 // readLogStarts returns the first offset in each partition of the named topics and those of the offsets, unless its

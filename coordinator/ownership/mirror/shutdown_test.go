@@ -94,6 +94,7 @@ func TestFinalWriteIsRetriedOrReported(t *testing.T) {
 
 func TestFinalOffsetIsMirroredIfOwnGroupIsRejected(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, commit("orders", 5))
 		w.failFor(time.Hour, w.Mirror.OwnGroup(), kerr.InvalidRequest.Code, is[kmsg.Request])
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		w.stopWithin(25 * time.Second)

@@ -41,3 +41,23 @@ func (rt *Router) refuseDeniedTopics(r *queue.Request) {
 		done(response, err)
 	}
 }
+
+// reportDeniedTopics is called before the response to a commit that has waited for the upstream cluster. The topics in
+// which that has rejected the offsets meanwhile get its error.
+func (rt *Router) reportDeniedTopics(r *queue.Request) {
+	resp, isCommit := r.Response.(*kmsg.OffsetCommitResponse)
+	if !isCommit {
+		return
+	}
+
+	deniedTopics := rt.loop.Machine().DeniedTopics(r.Body.(*kmsg.OffsetCommitRequest).Group)
+	for _, t := range resp.Topics {
+		nameByID, _ := rt.config.Topics.TopicName(t.TopicID)
+		if !slices.Contains(deniedTopics, cmp.Or(t.Topic, nameByID)) {
+			continue
+		}
+		for i := range t.Partitions {
+			t.Partitions[i].ErrorCode = kerr.TopicAuthorizationFailed.Code
+		}
+	}
+}

@@ -17,8 +17,9 @@ func TestCommitIsRefusedInATopicThatKafkaRejects(t *testing.T) {
 	requireImport := func(_ *group.Config, c *mirror.Config) { c.RequireImport = true }
 	withConfig(t, coordinatortest.Mirroring, requireImport, func(w *sidecar) {
 		w.Topics.ExtraTopics = map[string]bool{"other": true}
+		w.ExpectEqual(w.SubmitAndWait(commit("other", 4), time.Second), "NONE")
 		w.Upstream.Reject("g", kerr.TopicAuthorizationFailed.Code, coordinatortest.IsCommit)
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "TOPIC_AUTHORIZATION_FAILED")
 		time.Sleep(time.Minute)
 		w.expectExplanation("READ ACL on orders")
 

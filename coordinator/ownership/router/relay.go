@@ -77,7 +77,13 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 
 	rt.relaysInFlight++
 	rt.metrics.Add(tracing.RelayedRequests, 1)
-	work := func(ctx context.Context) { e.run(ctx, timeout) }
+	hasWaited := r.Wait.Waited
+	work := func(ctx context.Context) {
+		if hasWaited {
+			ctx = api.WithUrgency(ctx)
+		}
+		e.run(ctx, timeout)
+	}
 	rt.sessions.RunAsync(r, work, func() {
 		rt.relaysInFlight--
 		if e.then != nil {
@@ -94,7 +100,7 @@ func (rt *Router) relayTimeout(r *queue.Request) (time.Duration, error) {
 	}
 
 	traits := api.TraitsOf(r.Body)
-	timeout := rt.config.RequestTimeout
+	timeout := rt.loop.Machine().WaitLimit()
 	if traits.Waits {
 		timeout = relayJoinTimeout
 	} else if r.Wait.Waited {

@@ -12,19 +12,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// delayIfRewind is called before a request is executed. If it may rewind or delete offsets, its response will wait
-// until the upstream cluster has the change.
-func (rt *Router) delayIfRewind(r *queue.Request, ids ...string) {
-	mayRewind := func(id string) bool { return rt.loop.Machine().MayRewind(rt.requestFor(r, id)) }
-	if r.AwaitsMirror || !slices.ContainsFunc(ids, mayRewind) {
+// delayUntilMirrored is called before a request is executed. If losing its change could skip records, its response will
+// wait until the upstream cluster has that.
+func (rt *Router) delayUntilMirrored(r *queue.Request, ids ...string) {
+	needsMirror := func(id string) bool { return rt.loop.Machine().NeedsMirror(rt.requestFor(r, id)) }
+	if r.AwaitsMirror || !slices.ContainsFunc(ids, needsMirror) {
 		return
 	}
 	r.AwaitsMirror = true
 
 	done := r.Done
 	r.Done = func(response kmsg.Response, err error) {
-		if err != nil {
-			done(nil, err)
+		// A deletion that fails may be the retry of one that the upstream cluster still lacks.
+		isRefusedCommit := api.TraitsOf(r.Body).Commits && !api.HasError(response, 0)
+		if err != nil || isRefusedCommit {
+			done(response, err)
 			return
 		}
 
@@ -53,5 +55,6 @@ func (rt *Router) respondIfMirrored(r *queue.Request) {
 			return
 		}
 	}
+	rt.reportDeniedTopics(r)
 	r.Done(r.Response, nil)
 }

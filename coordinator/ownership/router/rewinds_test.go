@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -75,27 +76,112 @@ func TestToolsChangeIsNotAcknowledgedWhileKafkaIsDown(t *testing.T) {
 	}
 }
 
-func TestConsumersCommitsDoNotWaitForKafka(t *testing.T) {
+func TestCommitsThatOnlyRepeatRecordsDoNotWaitForKafka(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.mirror40()
 		w.setUpstreamDown(true)
 
-		// An assign() consumer repeats its offset, and reads on. It also does so after a rewind.
-		for _, offset := range []int64{40, 50, 50} {
+		// The consumer repeats its offset, reads on, and commits out of order, but never below Kafka's offset.
+		for _, offset := range []int64{40, 50, 50, 45, 40} {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), 0), "NONE")
 		}
-		w.ExpectEqual(w.SubmitAsCommand(commit("orders", 10), 0), "NONE")
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 11), 0), "NONE")
-	})
 
+		// A command finds out by itself whether Kafka has its change.
+		w.ExpectEqual(w.SubmitAsCommand(commit("orders", 10), 0), "NONE")
+	})
+}
+
+// memberCommit returns a commit of the member that joinAsMember has added.
+func memberCommit(partition int32, offset int64) kmsg.Request {
+	req := commit("orders", offset).(*kmsg.OffsetCommitRequest)
+	req.Version, req.MemberID, req.Generation = 9, "a", 2
+	req.Topics[0].Partitions[0].Partition = partition
+	return req
+}
+
+func (w *sidecar) joinAsMember() {
+	w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
+	time.Sleep(4 * time.Second) // Kafka accepts no commit while the placeholder joins
+}
+
+func (w *sidecar) upstreamOffsetOf(partition int32) int64 {
+	o := group.Offset{Offset: -1}
+	w.Upstream.WithLock(func() {
+		if stored, exists := w.Upstream.State.Offset("g", group.Partition{Topic: "orders", Index: partition}, w.Upstream.Topics); exists {
+			o = stored
+		}
+	})
+	return o.Offset
+}
+
+// memberChanges are the partitions in which a group at 40 in partition 0 could skip records if it lost a commit of 10.
+var memberChanges = map[string]int32{"rewind": 0, "first commit": 1}
+
+func TestMembersRewindOrFirstCommitIsInKafkaWhenItIsAcknowledged(t *testing.T) {
+	for name, partition := range memberChanges {
+		t.Run(name, func(t *testing.T) {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.mirror40()
+				w.joinAsMember()
+				w.Upstream.WithLock(func() {
+					w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 200 * time.Millisecond}
+				})
+
+				// The next round of mirroring is seconds away after this commit.
+				w.ExpectEqual(w.SubmitAndWait(memberCommit(0, 41), 0), "NONE")
+				time.Sleep(time.Second)
+
+				w.ExpectEqual(w.SubmitAndWait(memberCommit(partition, 10), 210*time.Millisecond), "NONE")
+				if got := w.upstreamOffsetOf(partition); got != 10 {
+					t.Errorf("Kafka has the offset %d, want 10", got)
+				}
+			})
+		})
+	}
+}
+
+func TestMembersRewindOrFirstCommitIsNotAcknowledgedWhileKafkaIsDown(t *testing.T) {
+	for name, partition := range memberChanges {
+		t.Run(name, func(t *testing.T) {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.mirror40()
+				w.joinAsMember()
+				w.setUpstreamDown(true)
+
+				// The consumer reads on, but losing its later commits would skip records just the same.
+				for _, offset := range []int64{10, 10, 11} {
+					w.ExpectEqual(w.SubmitAndWait(memberCommit(partition, offset), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+				}
+				w.Failover()
+				w.ExpectEqual(w.SubmitAndWait(memberCommit(partition, 12), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+
+				w.setUpstreamDown(false)
+				w.ExpectEqual(w.SubmitAndWait(memberCommit(partition, 13), 5*time.Second), "NONE")
+				if got := w.upstreamOffsetOf(partition); got != 13 {
+					t.Errorf("Kafka has the offset %d, want 13", got)
+				}
+			})
+		})
+	}
+}
+
+func TestRefusedCommitDoesNotWaitForKafka(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.mirror40()
-		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
 		w.setUpstreamDown(true)
+		w.ExpectEqual(w.SubmitAsCommand(commit("orders", 10), 0), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(memberCommit(0, 10), 0), "UNKNOWN_MEMBER_ID")
+	})
+}
 
-		rewind := commit("orders", 10).(*kmsg.OffsetCommitRequest)
-		rewind.Version, rewind.MemberID, rewind.Generation = 9, "a", 2
-		w.ExpectEqual(w.SubmitAndWait(rewind, 0), "NONE")
+func TestCommitInTheSidecarsOwnTopicDoesNotWaitForKafka(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Topics.ExtraTopics = map[string]bool{group.OffsetsTopic: true}
+		w.mirror40()
+		w.setUpstreamDown(true)
+		for _, offset := range []int64{7, 3} {
+			w.ExpectEqual(w.SubmitAndWait(commit(group.OffsetsTopic, offset), 0), "NONE")
+		}
 	})
 }
 

@@ -191,7 +191,7 @@ func (rt *Router) routeEach(r *queue.Request, ids []string) (serve bool) {
 		return false
 	}
 	if len(others) == 0 {
-		rt.delayIfRewind(r, local...)
+		rt.delayUntilMirrored(r, local...)
 		return true
 	}
 	rt.split(r, local, others)
@@ -203,7 +203,7 @@ func (rt *Router) carryOut(r *queue.Request, id string, d ownership.Decision) (s
 	switch d.Verdict {
 	case ownership.Serve:
 		rt.refuseDeniedTopics(r)
-		rt.delayIfRewind(r, id)
+		rt.delayUntilMirrored(r, id)
 		return rt.undoEviction(r, id)
 	case ownership.Relay:
 		rt.relayForOwner(r, id)
