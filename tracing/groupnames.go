@@ -9,11 +9,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/health"
 )
 
-// Families lists the tools whose consumer group metric names can be emulated, for existing dashboards and alerts. Our
-// own names, and those of the OpenTelemetry Collector's Kafka receiver, are always exported.
-var Families = []string{kafkaExporter, kminion, burrow, lagExporter}
+// Families lists the tools whose consumer group metric names can be emulated, for existing dashboards and alerts. None
+// is exported unasked: where that tool runs too, a sum over its series would count each group twice.
+var Families = []string{otelCollector, kafkaExporter, kminion, burrow, lagExporter}
 
 const (
+	otelCollector = "otel_collector" // the OpenTelemetry Collector's Kafka receiver
 	kafkaExporter = "kafka_exporter"
 	kminion       = "kminion"
 	burrow        = "burrow"
@@ -270,11 +271,11 @@ var groupSeries = []struct {
 	{"", "offset_sidecar_log_start_offset", perLogPartition, byLog, logStart, "Log start offset of the partition."},
 	{"", "offset_sidecar_log_end_offset", perLogPartition, byLog, logEnd, "Log end offset of the partition."},
 
-	{"", "kafka_consumer_group_members", perGroup, byGroup, members, "Count of members in the consumer group."},
-	{"", "kafka_consumer_group_offset", perPartition, byPartition, offsetOrNone, "Committed offset of the consumer group, or -1 if there is none."},
-	{"", "kafka_consumer_group_offset_sum", perTopic, byTopic, offsetSum, "Sum of the consumer group's committed offsets in the topic."},
-	{"", "kafka_consumer_group_lag", perPartition, byPartition, lagOrNone, "Lag of the consumer group, or -1 if it has no committed offset."},
-	{"", "kafka_consumer_group_lag_sum", perTopic, byTopic, lagSum, "Sum of the consumer group's lag in the topic."},
+	{otelCollector, "kafka_consumer_group_members", perGroup, byGroup, members, "Count of members in the consumer group."},
+	{otelCollector, "kafka_consumer_group_offset", perPartition, byPartition, offsetOrNone, "Committed offset of the consumer group, or -1 if there is none."},
+	{otelCollector, "kafka_consumer_group_offset_sum", perTopic, byTopic, offsetSum, "Sum of the consumer group's committed offsets in the topic."},
+	{otelCollector, "kafka_consumer_group_lag", perPartition, byPartition, lagOrNone, "Lag of the consumer group, or -1 if it has no committed offset."},
+	{otelCollector, "kafka_consumer_group_lag_sum", perTopic, byTopic, lagSum, "Sum of the consumer group's lag in the topic."},
 
 	{kafkaExporter, "kafka_consumergroup_members", perGroup, exporterGroup, members, "Members of the consumer group."},
 	{kafkaExporter, "kafka_consumergroup_current_offset", perPartition, exporterPartition, offsetOrNone, "Committed offset of the consumer group, or -1 if there is none."},

@@ -67,7 +67,8 @@ offset_sidecar_group_lag_seconds_max{group="shop",topic="orders"} 12.500
 offset_sidecar_log_start_offset{topic="orders",partition="0"} 10
 offset_sidecar_log_start_offset{topic="orders",partition="1"} 0
 offset_sidecar_log_end_offset{topic="orders",partition="0"} 100
-offset_sidecar_log_end_offset{topic="orders",partition="1"} 7
+offset_sidecar_log_end_offset{topic="orders",partition="1"} 7`,
+	otelCollector: `
 kafka_consumer_group_members{group="a\"b�ff"} 0
 kafka_consumer_group_members{group="shop"} 2
 kafka_consumer_group_offset{group="a\"b�ff",topic="gone",partition="0"} 5

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -72,11 +73,11 @@ func (t *Telemetry) addSeries(m *meter) {
 	}, instruments...)
 }
 
-// addGroups adds the consumer group metrics, without the emulated families. Metrics that the OpenTelemetry Collector's
-// Kafka receiver also has use its names.
+// addGroups adds the consumer group metrics. Of the emulated families, only the Collector's is ever pushed.
 func (t *Telemetry) addGroups(m *meter, counters metricdata.Temporality) {
 	for _, s := range groupSeries {
-		if s.family != "" {
+		isPushed := s.family == "" || (s.family == otelCollector && slices.Contains(t.config.Families, otelCollector))
+		if !isPushed {
 			continue
 		}
 		read := func(emit emitFunc) {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -43,6 +44,11 @@ type pushTest struct {
 
 // runPush runs test with the given NAME=VALUE variables.
 func runPush(t *testing.T, test func(*testing.T, *pushTest), env ...string) {
+	runPushOf(t, nil, test, env...)
+}
+
+// runPushOf is runPush with emulated families.
+func runPushOf(t *testing.T, families []string, test func(*testing.T, *pushTest), env ...string) {
 	p := &pushTest{Metrics: new(Metrics)}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Connection", "close") // leave no goroutine in the synctest bubble
@@ -68,7 +74,7 @@ func runPush(t *testing.T, test func(*testing.T, *pushTest), env ...string) {
 	LogTo(logger)
 	defer LogTo(slog.New(slog.DiscardHandler))
 	synctest.Test(t, func(t *testing.T) {
-		telemetry := newTelemetry(t, Config{APIName: func(int16) string { return "OffsetCommit" }}, p.Metrics)
+		telemetry := newTelemetry(t, Config{Families: families, APIName: func(int16) string { return "OffsetCommit" }}, p.Metrics)
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		wg.Go(func() { telemetry.Push(ctx, "a-node", logger) })
@@ -151,7 +157,7 @@ func TestPushedMetricsUseOTLPFormat(t *testing.T) {
 			took[0].Attributes[0].Value.GetStringValue() != "OffsetCommit" {
 			t.Errorf("requests: %v", took)
 		}
-		members := metrics["kafka.consumer_group.members"].GetGauge().GetDataPoints()
+		members := metrics["offset_sidecar_group_members"].GetGauge().GetDataPoints()
 		if len(members) != 1 || members[0].GetAsDouble() != 3 || members[0].Attributes[0].Value.GetStringValue() != "orders" {
 			t.Errorf("members: %v", members)
 		}
@@ -161,13 +167,35 @@ func TestPushedMetricsUseOTLPFormat(t *testing.T) {
 	})
 }
 
+func TestCollectorsNamesArePushedOnlyOnRequest(t *testing.T) {
+	for _, families := range [][]string{nil, {kafkaExporter}, Families} {
+		runPushOf(t, families, func(t *testing.T, p *pushTest) {
+			export(p, manyGroups(1))
+			var foreign []string
+			for name := range byName(p.next()...) {
+				if strings.Contains(name, "kafka") || strings.Contains(name, "burrow") {
+					foreign = append(foreign, name)
+				}
+			}
+
+			var want []string
+			if slices.Contains(families, otelCollector) {
+				want = []string{"kafka.consumer_group.members"}
+			}
+			if !slices.Equal(foreign, want) {
+				t.Errorf("with %v, got the metrics %v, want %v", families, foreign, want)
+			}
+		})
+	}
+}
+
 // A collector may reject one message for its size or for a bad value. Later messages are still sent.
 func TestRejectedMessageIsLoggedOnceAndDoesNotBlockOthers(t *testing.T) {
 	runPush(t, func(t *testing.T, p *pushTest) {
 		export(p, manyGroups(maxPointsPerExport/2))
 		p.reject.Store("offset_sidecar_group_state")
 		for range 3 {
-			if byName(p.next()...)["kafka.consumer_group.members"] == nil {
+			if byName(p.next()...)["offset_sidecar_group_members"] == nil {
 				t.Error("the other messages are missing")
 			}
 		}
@@ -282,7 +310,7 @@ func TestMetricsOfManyGroupsAreSentInParts(t *testing.T) {
 			members, commits := 0, 0
 			for _, message := range p.next() {
 				all := byName(message)
-				members += len(all["kafka.consumer_group.members"].GetGauge().GetDataPoints())
+				members += len(all["offset_sidecar_group_members"].GetGauge().GetDataPoints())
 				n := 0
 				for _, m := range all {
 					n += len(m.GetGauge().GetDataPoints()) + len(m.GetSum().GetDataPoints()) + len(m.GetHistogram().GetDataPoints())

@@ -36,7 +36,7 @@ func TestEachGroupIsExportedByOneSidecar(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-		flags := []string{"--cluster", "seen", "--lag-every", "100ms", "--metrics-compat", "kafka_exporter,kminion,burrow,lag_exporter"}
+		flags := []string{"--cluster", "seen", "--lag-every", "100ms", "--metrics-compat", "otel_collector,kafka_exporter,kminion,burrow,lag_exporter"}
 		_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)
 		_, second := run(t, t.TempDir(), kafka.Addrs(), append(flags, "--join", first.Status().Gossip, "--max-drain", "100ms")...)
 		admin := kadm.NewClient(cmdtest.Client(t, kafka.Addrs()[0]))

@@ -185,7 +185,7 @@ var All = []Setting{
 		Usage:       "listen address for health checks and metrics: /startup /livez /readyz /metrics",
 		ClientUsage: "health check address of the sidecar to query (its --http)",
 		set:         func(c *Config, v string) error { return parseListenAddr(&c.Admin.HTTP, v, true) }},
-	{Name: "metrics-compat", Default: "kafka_exporter", Repeatable: true, Arg: "FAMILY[,…]|none",
+	{Name: "metrics-compat", Default: "none", Repeatable: true, Arg: "FAMILY[,…]|none",
 		Usage: "also export group metrics under the names that these tools use: " +
 			strings.Join(tracing.Families, ", "),
 		set: func(c *Config, v string) error { return parseMetricFamilies(&c.MetricFamilies, v) }},
