@@ -110,6 +110,7 @@ func withWorkload(t *testing.T, load workload, test func(c *countedConsumer)) {
 		time.Sleep(5*time.Second + 3*time.Millisecond)
 		if load.isMember {
 			c.join()
+			time.Sleep(7 * time.Millisecond)
 		}
 		c.commit()
 		time.Sleep(flatOut + 3*time.Millisecond)

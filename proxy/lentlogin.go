@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The sidecar's login may read the upstream's __consumer_offsets, because the lease needs that ACL. The topic has the
+// The sidecar's login may have the ACL for Kafka's history in __consumer_offsets. That topic has the
 // offsets of every application, so a client that borrows the login never gets its records.
 
 const firstFetchByID = 13

@@ -21,7 +21,7 @@
 // Requests have short timeouts, and Metadata requests are hedged, unless the whole cluster has proved slow (slow.go).
 // Those that a client may be waiting for get a connection of their own (urgent.go).
 //
-// [Client.Decide] holds an election in an upstream topic, and is the only function that creates one.
+// [Client.Decide] holds an election in an upstream topic. Only it and [Client.CreateOwnTopic] create one.
 //
 // The TLS and SASL settings come from package [auth].
 package upstream

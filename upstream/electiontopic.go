@@ -54,6 +54,12 @@ func CheckElectionTopic(ctx context.Context, kafka *kgo.Client, topic string) er
 	return nil
 }
 
+// CreateOwnTopic creates a topic as [Client.Decide] would, unless it exists.
+func (c *Client) CreateOwnTopic(ctx context.Context, topic string) error {
+	admin := kadm.NewClient(c.kafka)
+	return createElectionTopic(ctx, admin, admin.CreateTopics, topic)
+}
+
 func partitionCountError(count int) error {
 	return fmt.Errorf("the topic has %d partitions but must have exactly one; have an administrator delete it, "+
 		"or choose another --cluster", count)

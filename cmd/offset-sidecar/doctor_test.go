@@ -172,30 +172,29 @@ func TestDoctorFailsForMissingACLs(t *testing.T) {
 		group, topic        = kmsg.ACLResourceTypeGroup, kmsg.ACLResourceTypeTopic
 		create, read, write = kmsg.ACLOperationCreate, kmsg.ACLOperationRead, kmsg.ACLOperationWrite
 	)
-	groups, marker := allow(group, "orders*", read), allow(topic, "__consumer_offsets", read)
+	groups := allow(group, "orders*", read)
 	lease, elections := allow(group, "__offset_sidecar.shop*", read), allow(topic, "__offset_sidecar.shop*", create, read, write)
 	const arbiter = "--namespace default --join 127.0.0.1:1 --bootstrap-arbiter upstream"
 	for name, c := range map[string]struct {
 		acls       [][]kfake.ACL
-		args, want string // the checks that fail
+		args, want string // the checks that fail, or warn that a pause cannot be saved
 	}{
-		"documented":          {[][]kfake.ACL{groups, lease, marker, elections}, arbiter, ""},
-		"only its groups":     {[][]kfake.ACL{groups}, "", ""},
-		"no ACLs":             {nil, "", "groups"},
+		"documented":          {[][]kfake.ACL{groups, lease, elections}, arbiter, ""},
+		"only its groups":     {[][]kfake.ACL{groups}, "", "pauses"},
+		"no ACLs":             {nil, "", "groups pauses"},
 		"no ACLs needed":      {nil, "--upstream-offsets off", ""},
-		"only the lease":      {[][]kfake.ACL{lease, marker, elections}, arbiter, "groups"},
-		"only Describe":       {[][]kfake.ACL{allow(group, "orders*", kmsg.ACLOperationDescribe)}, "", "groups"},
-		"another group":       {[][]kfake.ACL{groups}, "--group orders.new --group payments", "groups"},
-		"a new group":         {[][]kfake.ACL{allow(group, "new", read)}, "--group new", ""},
+		"only the lease":      {[][]kfake.ACL{lease, elections}, arbiter, "groups"},
+		"only Describe":       {[][]kfake.ACL{allow(group, "orders*", kmsg.ACLOperationDescribe)}, "", "groups pauses"},
+		"another group":       {[][]kfake.ACL{groups}, "--group orders.new --group payments", "groups pauses"},
+		"a new group":         {[][]kfake.ACL{allow(group, "new", read)}, "--group new", "pauses"},
 		"a private group":     {[][]kfake.ACL{groups}, "--group payments --upstream-offsets payments=off", ""},
-		"no topic":            {[][]kfake.ACL{groups, lease, marker}, arbiter, "arbiter"},
-		"no Create":           {[][]kfake.ACL{groups, lease, marker, allow(topic, "__offset*", read, write)}, arbiter, "arbiter"},
-		"no lease":            {[][]kfake.ACL{groups, marker, elections}, arbiter, "lease"},
-		"no marker":           {[][]kfake.ACL{groups, lease, elections}, arbiter, "lease"},
+		"no topic":            {[][]kfake.ACL{groups, lease}, arbiter, "arbiter"},
+		"no Create":           {[][]kfake.ACL{groups, lease, allow(topic, "__offset*", read, write)}, arbiter, "arbiter"},
+		"no lease":            {[][]kfake.ACL{groups, elections}, arbiter, "lease pauses"},
 		"arbiter, unmirrored": {[][]kfake.ACL{elections}, arbiter + " --upstream-offsets off", "lease"},
 		"unscoped names": {[][]kfake.ACL{
-			groups, marker, allow(group, "__offset_sidecar.shop", read), allow(topic, "__offset_sidecar.shop", create, read, write),
-		}, arbiter, ""},
+			groups, allow(group, "__offset_sidecar.shop", read), allow(topic, "__offset_sidecar.shop", create, read, write),
+		}, arbiter, "pauses"},
 	} {
 		memnet.Run(t, name, func(t *testing.T) {
 			kafka, login := restrictedKafka(t, slices.Concat(c.acls...)...)
@@ -203,11 +202,11 @@ func TestDoctorFailsForMissingACLs(t *testing.T) {
 				slices.Concat(login, strings.Fields("--cluster shop --join-token secret "+c.args))...)
 			var failed []string
 			for _, f := range d.Findings {
-				if f.Result == "fail" || f.Result == "warn" && slices.Contains([]string{"groups", "arbiter", "lease"}, f.Check) {
+				if f.Result == "fail" || f.Result == "warn" && slices.Contains([]string{"groups", "arbiter", "lease", "pauses"}, f.Check) {
 					failed = append(failed, f.Check)
 				}
 			}
-			if strings.Join(failed, " ") != c.want || (code == exit.Failed) != (c.want != "") {
+			if strings.Join(failed, " ") != c.want || (code == exit.Failed) != (c.want != "" && c.want != "pauses") {
 				t.Errorf("exit code %d, problems in %q, want %q: %s", code, failed, c.want, text)
 			}
 			if kafka.PartitionInfo("__offset_sidecar.shop.default", 0) != nil || kafka.PartitionInfo("__offset_sidecar.shop", 0) != nil {

@@ -126,6 +126,7 @@ func TestFailedHandoverIsReported(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 		cmdtest.FillTopic(t, kafka.Addrs()[0], "t")
+		cmdtest.Commit(t, kafka.Addrs()[0], "t", 0, "orders") // the sidecar would refuse a first commit that Kafka rejects
 		kafka.Cluster.ControlKey(int16(kmsg.OffsetCommit), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			kafka.Cluster.KeepControl()
 			return api.ErrorResponse(req, kerr.TopicAuthorizationFailed.Code), nil, req.(*kmsg.OffsetCommitRequest).Group == "orders"

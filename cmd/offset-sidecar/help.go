@@ -147,10 +147,9 @@ file as --upstream-config. It can name paths and variables of the application's 
 ssl.ca.location or ssl.truststore.location. The command then prints how to create the Secret, and which ACLs the
 sidecars need beyond the application's.
 
-On Amazon MSK, the IAM policy needs these kafka-cluster actions instead of those ACLs: DescribeTopic and ReadData
-on the topic __consumer_offsets; DescribeGroup and AlterGroup on the groups __offset_sidecar.CLUSTER*; and
-CreateTopic, DescribeTopic, ReadData and WriteData on the topics __offset_sidecar.CLUSTER*. CLUSTER is the
-sidecars' --cluster, by default the workload's name.`,
+On Amazon MSK, the IAM policy needs these kafka-cluster actions instead of those ACLs: DescribeGroup and AlterGroup
+on the groups __offset_sidecar.CLUSTER*, and CreateTopic, DescribeTopic, ReadData and WriteData on the topics
+__offset_sidecar.CLUSTER*. CLUSTER is the sidecars' --cluster, by default the workload's name.`,
 
 	"groups import": `
 Offsets are valid in only one Kafka cluster. A copy of a topic, such as MirrorMaker's, usually has the same

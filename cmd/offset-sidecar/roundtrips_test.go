@@ -165,3 +165,26 @@ func TestFetchesAndRewindsDoNotHoldEachOtherUp(t *testing.T) {
 		clients.Wait()
 	})
 }
+
+// Such a client commits from several threads. Only a commit below Kafka's offset waits, and Kafka gets few of them.
+func TestClientThatCommitsOutOfOrderKeepsItsRate(t *testing.T) {
+	withSlowKafka(t, func(s *slowKafka) {
+		const commits, pause = 1000, 5 * time.Millisecond
+		c := s.connect()
+		s.slowDown()
+
+		start := time.Now()
+		for i := range int64(commits) {
+			if err := c.commit("app", 0, 2_000_000+(i^1)); err != nil {
+				s.t.Fatal(err)
+			}
+			time.Sleep(pause)
+		}
+
+		// On Kafka alone, each commit would take a round trip.
+		roundTrips := (time.Since(start) - commits*pause) / s.delay
+		if roundTrips > commits/25 {
+			s.t.Errorf("%d commits have waited for %d round trips", commits, roundTrips)
+		}
+	})
+}

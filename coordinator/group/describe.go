@@ -100,8 +100,6 @@ type UnmirroredOffset struct {
 type PauseCopy struct {
 	Problem string `json:"problem,omitempty"` // why the copy differs from the pauses
 	Pending bool   `json:"pending,omitempty"` // it is being written
-	// Leftover is set if the copy is empty, but the sidecars lack the ACL to delete the offset that held it.
-	Leftover bool `json:"leftover,omitempty"`
 }
 
 // MemberDescription is a snapshot of one member.

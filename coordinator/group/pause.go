@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
@@ -123,10 +124,6 @@ func (c *control) keepsPaused(member string) bool {
 // lacks "cooperative", a pause may be reported as complete just before the members have revoked the partitions.
 func IsCooperative(assignor string) bool { return strings.Contains(assignor, "cooperative") }
 
-// PauseCopyPartition is where an upstream group keeps the result of ExportPauses: as the metadata of the offset -1, which
-// means no offset to every other reader. One fetch then returns both the group's offsets and its pauses.
-var PauseCopyPartition = Partition{Topic: OffsetsTopic}
-
 // ExportPauses returns a group's pauses as JSON, or "" if it has none.
 func (s *State) ExportPauses(id string) string {
 	c := s.controls[id]
@@ -137,6 +134,27 @@ func (s *State) ExportPauses(id string) string {
 	// As in encodeJSON, Marshal cannot fail.
 	text, _ := json.Marshal(Control{Pauses: c.Pauses, KeepsOut: c.KeepsOut, Uncommitted: c.Uncommitted})
 	return string(text)
+}
+
+// LastPausedAt returns when the newest rule in a result of ExportPauses was made, or the zero time if it has none.
+func LastPausedAt(exported string) (at time.Time) {
+	var c Control
+	if json.Unmarshal([]byte(exported), &c) != nil {
+		return at
+	}
+	for _, rule := range c.Pauses {
+		if rule.Since.After(at) {
+			at = rule.Since
+		}
+	}
+	return at
+}
+
+// WasResumedAfter reports whether a group's events have a resume that is later than the given time.
+func (s *State) WasResumedAfter(id string, at time.Time) bool {
+	return slices.ContainsFunc(DecodeEvents(s.Lookup(EventsRecord, id)), func(e Event) bool {
+		return e.Action == ResumeAction && e.At.After(at)
+	})
 }
 
 // ImportPauses adds a result of ExportPauses to the pauses of a group, which it creates if necessary. It reports

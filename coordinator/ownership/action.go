@@ -61,7 +61,8 @@ type Action struct {
 	Offsets    []group.Offset     // to commit; -1 stands for none
 	Partitions []group.Partition  // to delete
 	Config     map[string]*string // the entries that are set
-	Pauses     string             // to store
+	Pauses     string             // to store, in one of Topics if the sidecars have none of their own
+	PauseRow   *string            // to remove; see Result.PauseRow
 
 	// Options of Join.
 	Offer       Offer
@@ -75,6 +76,7 @@ type Action struct {
 	AtOnce           bool // get the offsets without waiting for the description
 	MayBeOtherType   bool // nothing suggests that the group is a classic one
 	Fenced           bool // someone has taken the placeholder over, so one without a cluster id is theirs
+	WithPauses       bool // add the copy of the group's pauses
 	WithConfig       bool // add the group's consumer.* configuration
 	WithLogStarts    bool // add the start of each partition of Topics, and of the topics in which it has offsets
 	ProbeProtocol    bool // if the group has members, find out whether the cluster supports KIP-848
@@ -105,8 +107,8 @@ type Result struct {
 
 	LogStarts map[group.Partition]int64 // see Action.WithLogStarts; lacks the partitions whose lookup has failed
 
-	Pauses           string // the copy of the group's pauses
-	PauseOffsetInUse bool   // the group has a real offset in the place of that copy
+	Pauses   string  // the copy of the group's pauses
+	PauseRow *string // the pauses that a version up to 0.9.0 has left among its offsets; nil if there is no such row
 
 	TookOver           bool   // a Join has fenced a placeholder that was still in the group
 	Protocol           string // the one that a Join has selected

@@ -239,7 +239,7 @@ func (m *Machine) actionFailed(e *entry, a *Action, r *Result) {
 	}
 
 	switch a.Kind {
-	case Join, Write, WritePauses:
+	case Join, Write:
 		// The request may still arrive. The next Join fences it.
 		m.loseClaim(e)
 	case Check, Leave:

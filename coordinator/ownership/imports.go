@@ -220,6 +220,7 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 		ProbeProtocol:    m.state.Info(e.id).ConsumerProtocol,
 		ProbeOffsetTopic: record.state == notImported && m.hasFailedFor(e, probeAfter),
 		WithLogStarts:    mayRewind || e.sync.needsLogStarts,
+		WithPauses:       m.readsPauses(e, record),
 		Fenced:           e.claim.fenced,
 	}
 
@@ -249,6 +250,9 @@ func (m *Machine) shortenRead(e *entry, a *Action, record importRecord) {
 
 	// Such a fetch is relayed.
 	a.MembersOnly = e.demand.intent == toFetch && !exists && record.state == notImported
+	if a.MembersOnly {
+		a.WithPauses = false
+	}
 
 	// A member that joins must see the last commit of one that has just left, so its offsets are read afterwards.
 	a.AtOnce = !e.demand.intent.joins() && !e.isBlocked()

@@ -13,6 +13,12 @@ import (
 
 // importOffsets applies a Read of a group that others are not using. It reports false if the group must be read again.
 func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRecord, wanted intent) bool {
+	// The group must not run while it may be paused.
+	if a.WithPauses && r.ConfigErr != nil && m.mayLackPauses(e.id, record) {
+		m.actionFailed(e, a, &Result{Err: r.ConfigErr})
+		return false
+	}
+
 	m.recordConfirmed(e)
 	mg := m.newMerge(e, r, record)
 
@@ -49,6 +55,7 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 		return false
 	}
 	m.noteMerge(e, mg, wanted)
+	e.pauses.noteRead(a, r)
 	m.findChanges(e, a, r)
 	return true
 }
@@ -88,7 +95,6 @@ func (m *Machine) noteMerge(e *entry, mg *merge, wanted intent) {
 	} else {
 		e.claim.hadGap = true
 	}
-	e.pauses.noteRead(r)
 	e.sync.needsLogStarts = false
 
 	// Until the next write, a direct consumer would start from the offset that has lost.

@@ -6,56 +6,95 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// A mirrored group's pauses are copied to its upstream group, and come back with its first import. So they survive the
-// loss of every disk. A recovery keeps the pauses of both sides. Otherwise the local pauses always win.
+// A mirrored group's pauses are copied to the upstream cluster, and come back with its first import. So they survive
+// the loss of every disk. A recovery keeps the pauses that it may have missed. Otherwise the local pauses always win.
 
-// pauseRewriteEvery is how often the copy is written again, so that it does not expire and a rejection is retried.
-const pauseRewriteEvery = time.Minute
+const (
+	// pauseRewriteEvery is how often the copy is written again, so that it does not expire and a rejection is retried.
+	pauseRewriteEvery = time.Minute
+	// maxPauseTopics is how many of the application's topics are tried for the copy.
+	maxPauseTopics = 3
+)
 
 // pauseCopy is the state of that copy. Its values come from [group.State.ExportPauses].
 type pauseCopy struct {
+	wasRead  bool   // a Read has asked for it
+	isUnsure bool   // the last attempt to read or write it got no response, so stored may be wrong
 	stored   string // what the upstream cluster has
-	occupied bool   // the upstream group has a real offset in the copy's place
 
-	// The last write that got a response.
-	sent       string
-	sentAt     time.Time
-	rejected   error
-	offsetKept bool // it has emptied the copy, but could not delete its offset
+	row        *string // see Result.PauseRow; nil unless it is to be removed
+	rowRemoved bool    // as far as the ACLs allow, so that another attempt is pointless
+
+	// The last write.
+	sent   string
+	sentAt time.Time
+	err    error
 }
 
-func (c *pauseCopy) noteRead(r *Result) {
-	c.stored = r.Pauses
-	c.occupied = r.PauseOffsetInUse
+func (c *pauseCopy) noteRead(a *Action, r *Result) {
+	if !c.rowRemoved {
+		c.row = r.PauseRow
+	}
+	if a.WithPauses {
+		c.wasRead = true
+		c.isUnsure = r.ConfigErr != nil
+		c.stored = r.Pauses
+	}
+
+	// Pauses from the row have yet to be stored.
+	if c.row != nil && *c.row == c.stored {
+		c.stored = ""
+	}
 }
 
-// noteWrite records the response to a write. ErrPauseOffsetKept counts as a success.
-func (c *pauseCopy) noteWrite(pauses string, err error, now time.Time) {
-	c.sent = pauses
+// noteWrite records the outcome of a write.
+func (c *pauseCopy) noteWrite(a *Action, err error, now time.Time) {
+	// Sidecars that cannot save a pause have none to empty.
+	if a.Pauses == "" && c.stored == "" && api.IsRejection(err) {
+		err = nil
+	}
+
+	c.sent = a.Pauses
 	c.sentAt = now
-	c.offsetKept = errors.Is(err, ErrPauseOffsetKept)
-
-	if err != nil && !c.offsetKept {
-		c.rejected = err
+	c.err = err
+	if err != nil {
+		c.isUnsure = c.isUnsure || !api.IsRejection(err)
 		return
 	}
-	c.rejected = nil
-	c.stored = pauses
+
+	c.isUnsure = false
+	c.stored = a.Pauses
+	if a.PauseRow != nil {
+		c.row = nil
+		c.rowRemoved = true
+	}
 }
+
+// equals reports whether the upstream cluster is known to have these pauses, and no others.
+func (c *pauseCopy) equals(pauses string) bool {
+	return pauses == c.stored && !c.isUnsure && c.row == nil
+}
+
+// PauseRejection is the upstream cluster's refusal to store a copy, in words for an operator.
+type PauseRejection struct {
+	Why string
+	Err error
+}
+
+func (r PauseRejection) Error() string { return r.Why }
+
+func (r PauseRejection) Unwrap() error { return r.Err }
 
 var (
 	// ErrPausesPending means that a group's pauses are still being copied upstream.
 	ErrPausesPending = errors.New("the upstream cluster has not confirmed it yet")
 
-	// ErrPauseOffsetKept means that the copy is empty, but the upstream cluster has refused to delete its offset.
-	ErrPauseOffsetKept = errors.New("the sidecars lack the Delete ACL on the group")
-
 	errPausesNotMirrored = errors.New("the group's offsets are not mirrored (--upstream-offsets)")
 	errCopyDenied        = errors.New("the sidecars lack a login, or the Read ACL on the group")
-	errPausesOccupied    = errors.New("the group consumes " + group.OffsetsTopic + " upstream")
 )
 
 // CopyPauses has a group's pauses copied without delay. It returns nil if the upstream cluster already has the same,
@@ -77,12 +116,10 @@ func (m *Machine) CopyPauses(now time.Time, id string) error {
 		return errPausesNotMirrored
 	case e == nil || e.isDenied():
 		return errCopyDenied
-	case local == e.pauses.stored && e.sync.phase != unknown && !e.isRunning(WritePauses):
+	case e.pauses.equals(local) && e.sync.phase != unknown && !e.isRunning(WritePauses):
 		return nil
-	case m.usesPauseOffset(e):
-		return errPausesOccupied
-	case local == e.pauses.sent && e.pauses.rejected != nil:
-		return e.pauses.rejected
+	case local == e.pauses.sent && api.IsRejection(e.pauses.err):
+		return e.pauses.err
 	}
 	return ErrPausesPending
 }
@@ -95,61 +132,81 @@ func (m *Machine) mayHavePauseCopy(e *entry) bool {
 	return !e.isDenied() || e.pauses.stored != ""
 }
 
-// HasLeftoverPauseOffset reports whether a resumed group still has the offset of its copy upstream.
-func (m *Machine) HasLeftoverPauseOffset(id string) bool {
-	e := m.entries[id]
-	return e != nil && e.pauses.offsetKept
-}
-
-// usesPauseOffset reports whether the copy, which is stored as an offset in __consumer_offsets, could overwrite a real
-// offset of the group.
-func (m *Machine) usesPauseOffset(e *entry) bool {
-	return e.pauses.occupied || slices.Contains(m.subscription(e), group.OffsetsTopic)
-}
-
 // pausesAreDue reports whether a mirrored group's pauses must be written now. If they must be later, the entry is
 // revisited.
 func (m *Machine) pausesAreDue(e *entry) bool {
 	copied := &e.pauses
 	local := m.state.ExportPauses(e.id)
-	if local == "" && copied.stored == "" {
+	if m.cfg.EmbeddedBroker || (local == "" && copied.equals("")) {
 		return false
 	}
 
-	// Kafka would reject the write while a leftover placeholder is in the group.
-	if e.claim.leftover || m.usesPauseOffset(e) {
-		return false
-	}
-
-	isSettled := local == copied.sent && (local == copied.stored || copied.rejected != nil)
-	if !isSettled {
+	isUntried := local != copied.sent || (copied.err == nil && !copied.equals(local))
+	if isUntried {
 		return true
 	}
-	return m.lifecycle == running && m.dueOrRevisit(e, copied.sentAt.Add(pauseRewriteEvery))
+
+	wait := pauseRewriteEvery
+	if copied.err != nil && !api.IsRejection(copied.err) {
+		wait = MaxRetryInUse
+	}
+	return m.lifecycle == running && m.dueOrRevisit(e, copied.sentAt.Add(wait))
 }
 
-// finishWritePauses records the response to a WritePauses, and logs the first of a series of rejections.
-func (m *Machine) finishWritePauses(e *entry, a *Action, err error) {
-	wasRejected := e.pauses.rejected != nil
-	e.pauses.noteWrite(a.Pauses, err, m.now)
+// writePausesAction returns the action for pausesAreDue.
+func (m *Machine) writePausesAction(e *entry) *Action {
+	// Kafka accepts a change of the row only from a member, or while the group is empty.
+	if e.pauses.row != nil && e.claim.leftover {
+		return &Action{Kind: Leave}
+	}
 
-	if e.pauses.rejected != nil && !wasRejected {
+	topics := m.subscription(e)
+	if other := m.AnyTopic(""); len(topics) == 0 && other != "" {
+		topics = []string{other}
+	}
+	topics = slices.DeleteFunc(topics, m.isLocalTopic)
+
+	return &Action{
+		Kind:     WritePauses,
+		Claim:    e.claim.member,
+		Topics:   topics[:min(len(topics), maxPauseTopics)],
+		Pauses:   m.state.ExportPauses(e.id),
+		PauseRow: e.pauses.row,
+	}
+}
+
+// finishWritePauses records the outcome of a WritePauses, and logs the first of a series of rejections.
+func (m *Machine) finishWritePauses(e *entry, a *Action, err error) {
+	wasRejected := api.IsRejection(e.pauses.err)
+	e.pauses.noteWrite(a, err, m.now)
+
+	if api.IsRejection(e.pauses.err) && !wasRejected {
 		m.log(slog.LevelWarn, "cannot copy the group's pauses upstream", e.id, "err", err)
 	}
 }
 
-// importPauses restores the pauses of a group that this sidecar cluster has not read before, or not since a recovery.
-// record predates the import.
-func (m *Machine) importPauses(ed group.Editor, id string, record importRecord, pauses string) {
+// readsPauses reports whether a Read of a local group must get the copy of its pauses.
+func (m *Machine) readsPauses(e *entry, record importRecord) bool {
+	hasCopy := m.isMirrored(e.id) && !m.cfg.EmbeddedBroker
+	return hasCopy && (!e.pauses.wasRead || m.mayLackPauses(e.id, record))
+}
+
+// mayLackPauses reports whether this sidecar cluster has not read a group before, or not since a recovery. Once it has,
+// the copy may be older than a resume. record predates the import.
+func (m *Machine) mayLackPauses(id string, record importRecord) bool {
 	if !m.isMirrored(id) || !m.Owner(id).isPlainLocal() {
-		return
+		return false
 	}
 
-	// Once the sidecars know the group, the copy may be older than a resume.
 	wasNeverCreated := record.state != deleting && !m.state.Info(id).Exists
 	hasLocalControl := m.state.Lookup(group.ControlRecord, id) != nil
 	isNew := (record.state == notImported || wasNeverCreated) && !hasLocalControl
-	if !isNew && !record.isUnreadSince(m.lastRecovery().at) {
+	return isNew || record.isUnreadSince(m.lastRecovery().at)
+}
+
+// importPauses restores the pauses that a group may lack, unless it has been resumed since they began.
+func (m *Machine) importPauses(ed group.Editor, id string, record importRecord, pauses string) {
+	if pauses == "" || !m.mayLackPauses(id, record) || m.state.WasResumedAfter(id, group.LastPausedAt(pauses)) {
 		return
 	}
 

@@ -141,7 +141,7 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 		return nil, true
 
 	case m.pausesAreDue(e):
-		return &Action{Kind: WritePauses, Claim: e.claim.member, Pauses: m.state.ExportPauses(e.id)}, true
+		return m.writePausesAction(e), true
 
 	case e.sync.hasBatch(), len(e.sync.changes) > 0 && m.dueOrRevisit(e, m.nextWriteAt(e, owner)):
 		return m.nextWrite(e, owner), true

@@ -2,7 +2,6 @@ package report
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"strings"
 	"time"
@@ -61,14 +60,6 @@ func MembersFromBroker(ctx context.Context, broker api.Upstream, id string) (*Re
 	}
 	r.Members = members
 	return r, err
-}
-
-// addCopiedPauses adds the pauses that the sidecars have copied to a group that they have claimed.
-func (r *Report) addCopiedPauses(encoded string) {
-	var control group.Control
-	if r.SidecarCluster != "" && json.Unmarshal([]byte(encoded), &control) == nil {
-		r.Control = &control
-	}
 }
 
 // CanHaveStatus reports whether a broker reveals enough to judge the group. A placeholder hides the real members, and

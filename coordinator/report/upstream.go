@@ -269,14 +269,16 @@ func (r *Report) partitionsInUse() map[string][]int32 {
 
 func (r *Report) fetchCommitted(ctx context.Context, upstream api.Upstream) error {
 	committed, err := lookup.FetchOffsets(ctx, upstream, r.Group)
+	committed, pauseRow := lookup.CutPauseRow(committed)
 	for _, o := range committed {
-		if o.Topic == group.OffsetsTopic && o.Offset < 0 {
-			r.addCopiedPauses(o.Metadata)
-			continue
-		}
 		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: o.Topic, Partition: o.Index, Offset: o.Offset,
 			Metadata: o.Metadata})
 	}
+	if err != nil || r.SidecarCluster == "" {
+		return err
+	}
+
+	r.Control, err = lookup.VisiblePauses(ctx, upstream, r.SidecarCluster, r.Group, pauseRow)
 	return err
 }
 

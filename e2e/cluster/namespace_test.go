@@ -16,7 +16,7 @@ import (
 func TestOlderSidecarCannotAddOneOfAnotherNamespace(t *testing.T) {
 	t.Parallel()
 	const noKafka = "127.0.0.1:1"
-	older := rig.BuildVersion(t, rig.VersionLatest)
+	older := rig.BuildVersion(t, "0.8.0") // it does not check the namespace
 	production := rig.NewSidecar(t, noKafka, "--cluster", "shop", "--namespace", "production")
 	production.Command = func(cmd *exec.Cmd) { cmd.Path = older }
 	rig.Check(t, production.AssignPeerPorts())

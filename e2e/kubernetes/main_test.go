@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	release  = "0.8.0" // the version that the upgrade tests start from
+	release  = "0.9.0" // the version that the upgrade tests start from
 	upstream = "kafka.default:9092"
 	examples = "../../examples/kubernetes"
 )

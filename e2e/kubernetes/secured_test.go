@@ -64,10 +64,42 @@ func TestManifestLeadsThroughSecuredKafka(t *testing.T) {
 				}
 			}
 
+			if strings.Contains(steps, "__consumer_offsets") {
+				t.Errorf("the user was told to grant access to other teams' offsets:\n%s", steps)
+			}
+
 			a.rewindLive()
+			a.abrupt("lose all pods", 3, func() {
+				pods := a.pods()
+				a.signalPods("STOP", pods...)
+				a.forceDelete(pods...)
+			})
+			a.step("scale to zero and back during a pause", 3, a.scaleToZeroWhilePaused)
 			a.rollBack("apply the original file", func() { a.apply(original) })
 		})
 	}
+}
+
+// scaleToZeroWhilePaused checks that new pods, which have no disks from before, find the group paused. It then resumes it.
+func (a *app) scaleToZeroWhilePaused() {
+	a.groups(a.pods()[0], "pause")
+	a.setReplicas(0)
+	wait.For(a.t, "all pods to be gone", func() bool { return len(a.allPods()) == 0 })
+
+	reports := len(a.records.since(0))
+	a.setReplicas(3)
+	a.waitForPods(3, pod.ready)
+	wait.NoError(a.t, func() error {
+		list, err := a.sidecarCommand(a.pods()[0], "groups", "list")
+		if err == nil && !strings.Contains(list, "paused") {
+			return fmt.Errorf("the group is not paused:\n%s", list)
+		}
+		return err
+	})
+	if read := len(a.records.since(reports)); read > 0 {
+		a.t.Errorf("the new pods have read %d records during the pause", read)
+	}
+	a.groups(a.pods()[0], "resume")
 }
 
 // waitForAdoption waits until the sidecars own the group, which a live rewind needs.

@@ -38,7 +38,7 @@ func TestResetInKafkaIsKept(t *testing.T) {
 		rig.WaitAnyOffset(t, upstream, "__offset_sidecar."+group)
 		lags, err := upstream.Lag(rig.Context(t), "__offset_sidecar."+group)
 		rig.Check(t, err)
-		if marker := lags["__offset_sidecar."+group].Lag["__consumer_offsets"][0]; marker.Commit.At > marker.End.Offset {
+		if marker := lags["__offset_sidecar."+group].Lag["__offset_sidecar."+group][0]; marker.Topic == "" || marker.Commit.At > marker.End.Offset {
 			t.Errorf("the sidecar's own group is ahead of its partition: %+v", marker)
 		}
 		if story.kill {

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// The sidecar's login has the documented ACLs, so it may read the topic that has another application's offsets.
+// The sidecar's login has the optional ACL for Kafka's history, so it may read the topic that has another application's offsets.
 func TestSidecarsLoginShowsNoOtherGroupsOffsets(t *testing.T) {
 	t.Parallel()
 	port, err := loopback.Reserve(1)

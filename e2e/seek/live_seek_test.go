@@ -218,7 +218,7 @@ func TestLiveSeekIsSeenInAFetchSession(t *testing.T) {
 func TestLiveSeekBesideMembersOfTheLastRelease(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedLiveKafka(t)
-	c := rig.OlderCluster(t, k, rig.VersionLatest)
+	c := rig.OlderCluster(t, k, "0.8.0")
 	older := rig.RunningExcept(c, rig.ActiveSidecar(t, c))[0]
 	for _, s := range rig.RunningExcept(c, older) {
 		rig.Upgrade(t, c, s)

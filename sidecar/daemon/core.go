@@ -140,6 +140,9 @@ func (s *Sidecar) mirrorConfig(c *core, last ownership.Recovery) mirror.Config {
 		return metadata.ClusterID
 	}
 	config.ExtraWait, config.RefreshUrgently = s.upstream.ExtraWait, s.upstream.RefreshUrgently
+	if !config.EmbeddedBroker {
+		config.CreateTopic = s.upstream.CreateOwnTopic
+	}
 	config.PeerIsActive = func() bool {
 		_, active, _ := c.node.Active()
 		return active != c.node.ID() && c.node.HasActive()

@@ -2,9 +2,7 @@ package daemon
 
 import (
 	"fmt"
-	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -14,7 +12,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -117,29 +114,25 @@ func TestOneSidecarBootstrapsAfterEverythingExpired(t *testing.T) {
 	})
 }
 
-// Sidecars that may not write a marker do not keep their lease either, so a free lease proves nothing.
+// Sidecars that may not join their own group hold no lease, so a free lease proves nothing.
 func TestMissingMarkerWithoutACLsNamesTheACL(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		kafka := startKafka(t)
 		remains{"deleted", "gone", "present"}.create(t, kafka, "__offset_sidecar.shop")
-		kafka.Cluster.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		kafka.Cluster.ControlKey(int16(kmsg.DescribeGroups), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			kafka.Cluster.KeepControl()
-			topics := req.(*kmsg.MetadataRequest).Topics
-			if len(topics) != 1 || topics[0].Topic == nil || *topics[0].Topic != "__consumer_offsets" {
-				return nil, nil, false
-			}
-			resp := req.ResponseKind().(*kmsg.MetadataResponse)
-			resp.Topics = []kmsg.MetadataResponseTopic{{Topic: topics[0].Topic, ErrorCode: kerr.TopicAuthorizationFailed.Code}}
-			host, port, _ := net.SplitHostPort(kafka.Addrs()[0])
-			number, _ := strconv.Atoi(port)
-			resp.Brokers = []kmsg.MetadataResponseBroker{{Host: host, Port: int32(number)}}
+			resp := req.ResponseKind().(*kmsg.DescribeGroupsResponse)
+			resp.Groups = []kmsg.DescribeGroupsResponseGroup{{
+				Group: req.(*kmsg.DescribeGroupsRequest).Groups[0], State: "Dead",
+				AuthorizedOperations: 1 << kmsg.ACLOperationDescribe,
+			}}
 			return resp, nil, true
 		})
 		p := startPod(t, kafka, "a", cmdtest.ClosedAddr)
-		p.awaitSummary("grant Read on the group __offset_sidecar.shop and on the topic __consumer_offsets")
-		if summary := p.Status().Summary; strings.Contains(summary, "delete") {
-			t.Errorf("the documented ACLs allow no deletion: %s", summary)
+		p.awaitSummary("grant Read on the group __offset_sidecar.shop")
+		if summary := p.Status().Summary; strings.Contains(summary, "delete") || strings.Contains(summary, "__consumer_offsets") {
+			t.Errorf("the documented ACLs allow no deletion, and nothing on Kafka's own topic: %s", summary)
 		}
 	})
 }

@@ -106,7 +106,7 @@ func decideRival(v View) Plan {
 	}
 
 	// The rival may yet lose the lease, until it has written the marker. A sidecar with nothing to lose does not wait
-	// for that: where __consumer_offsets is hidden, there is no marker until a group has committed.
+	// for that: where the sidecars have no topic, there is no marker until a group has committed.
 	hasNothingToLose := v.Offsets == NoOffsets && v.Lease.Marker != v.Cluster
 	if v.Lease.Marker == rival || hasNothingToLose {
 		return Plan{Action: Rejoin}

@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/input"
@@ -420,7 +421,7 @@ func DefaultDataDir(cluster string, lookup func(string) (string, bool), root, ha
 }
 
 // InternalGroupPrefix starts the names of the upstream groups in which the sidecars keep their own state.
-const InternalGroupPrefix = "__offset_sidecar."
+const InternalGroupPrefix = lookup.OwnPrefix
 
 // MinFreeBytes is the free disk space below which no write is acknowledged. Group requests that may write are refused
 // earlier, at a margin above it that package store defines.

@@ -161,7 +161,7 @@ func TestLoginThatCannotWorkInThePodIsRefused(t *testing.T) {
 }
 
 func TestExtraACLsArePrinted(t *testing.T) {
-	const lease = "--operation Read --group __offset_sidecar.orders --topic __consumer_offsets\n"
+	const lease = "--operation Read --group __offset_sidecar.orders\n"
 	const election = "--operation Write --topic __offset_sidecar.orders\n"
 	login := loginFlag(t, plainLogin)
 	rewire(t, client, "kafka:9092", login, "--cluster=orders").succeeds("User:shop", lease, election)

@@ -23,7 +23,11 @@ func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.
 	case ownership.Describe:
 		r.Group, err = m.Describe(ctx, a.Group)
 	case ownership.Read:
-		err = m.read(ctx, a, r)
+		if a.WithPauses {
+			err = m.readWithPauses(ctx, a, r)
+		} else {
+			err = m.read(ctx, a, r)
+		}
 		if a.ProbeOffsetTopic && errors.Is(err, kerr.CoordinatorNotAvailable) && m.cannotCreateOffsetsTopic(ctx) {
 			err = fmt.Errorf("%w (%w)", ownership.ErrNoOffsetsTopic, err)
 		}
@@ -44,7 +48,7 @@ func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.
 	case ownership.WriteConfig:
 		r.ConfigErr = m.writeConfig(ctx, a)
 	case ownership.WritePauses:
-		err = m.writePauses(ctx, a, r)
+		r.ConfigErr = m.writePauses(ctx, a)
 	}
 	return err
 }

@@ -19,6 +19,7 @@
 //	newcluster.go    a new cluster waits for the lease
 //	marker.go        reading the sidecars' own group, and its id in a namespace
 //	markerwriter.go  writing its offset, the marker
+//	owntopic.go      the topic that the marker and the saved pauses name
 //	rivals.go        other sidecar clusters with the same name
 //	findings.go      what the actions need to know about them
 //

@@ -18,6 +18,8 @@ type findings struct {
 	hasRival bool // another cluster may hold the lease
 	scoped   bool // this cluster has its lease in the scoped group
 
+	ownTopic string // see owntopic.go; "" if the sidecars have none
+
 	lostCluster string    // the id of the last cluster that was found to be gone
 	lostAt      time.Time // when that was
 }
@@ -69,6 +71,12 @@ func (s *sharedFindings) recordScoped(scoped bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.latest.scoped = scoped
+}
+
+func (s *sharedFindings) recordOwnTopic(topic string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.latest.ownTopic = topic
 }
 
 // recordCheck completes a check of the lease.

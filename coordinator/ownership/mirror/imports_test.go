@@ -359,7 +359,7 @@ func TestSuccessorsMarkerIsNotOverwritten(t *testing.T) {
 		c := kmsg.NewPtrOffsetCommitRequest()
 		c.Group, c.Generation = w.Mirror.OwnGroup(), -1
 		c.Topics = []kmsg.OffsetCommitRequestTopic{{
-			Topic:      group.OffsetsTopic,
+			Topic:      w.Mirror.OwnGroup(),
 			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &successor}},
 		}}
 		w.Upstream.MustRequest(t, c)

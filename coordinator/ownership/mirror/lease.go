@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -66,7 +65,6 @@ func newLease(m *Mirror, term uint64) *lease {
 		term:      term,
 		startedAt: time.Now(),
 		session:   MinLeaseSession,
-		writer:    markerWriter{topic: group.OffsetsTopic},
 	}
 }
 
@@ -161,6 +159,9 @@ func (l *lease) step(ctx context.Context) error {
 		if err := l.checkMarker(ctx); err != nil {
 			return err
 		}
+		if err := l.chooseTopic(ctx); err != nil {
+			return err
+		}
 		l.allowWrites()
 
 		// To release its groups, a stopping sidecar needs only the check.
@@ -200,7 +201,11 @@ func (l *lease) take(ctx context.Context) error {
 		return err
 	}
 
-	offer := ownership.Offer{Topics: []string{group.OffsetsTopic}}
+	// Kafka does not expire the offsets in a subscribed topic.
+	var offer ownership.Offer
+	if l.writer.topic != "" {
+		offer.Topics = []string{l.writer.topic}
+	}
 	req := l.firstJoinRequest(l.group, offer)
 	req.SessionTimeoutMillis = int32(l.session.Milliseconds())
 	req.RebalanceTimeoutMillis = req.SessionTimeoutMillis

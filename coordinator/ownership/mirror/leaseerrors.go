@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // The pauses after a step of the lease has failed.
@@ -64,7 +62,6 @@ func (l *lease) finishStep(err error) time.Duration {
 	l.recordReachability(err)
 	l.health.streak.record(err)
 
-	isDenied := api.IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed)
 	switch {
 	case err == nil:
 		l.clearRejection()
@@ -78,7 +75,7 @@ func (l *lease) finishStep(err error) time.Duration {
 		// The holder has not outlasted its session yet, so it may be dead and about to expire.
 		return urgentLeaseRetry
 
-	case isDenied || l.health.streak.hasLasted():
+	case api.IsDenied(err) || l.health.streak.hasLasted():
 		l.recordRejection(err)
 
 		// Without the marker no other cluster can supersede this one automatically. After 'recover', abandoned sidecars
@@ -117,7 +114,7 @@ func (l *lease) recordRejection(err error) {
 	}
 	if api.IsDenied(err) {
 		l.logger.Warn("missing upstream ACLs for the sidecars' own group", "group", l.group,
-			"hint", "grant READ on the group and on the topic "+group.OffsetsTopic+"; until then "+leaseHint)
+			"hint", "grant READ on the group; until then "+leaseHint)
 		return
 	}
 	l.logger.Warn("upstream rejects the sidecars' own group", "group", l.group, "err", err, "hint", leaseHint)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -13,7 +14,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // The sidecars have an upstream group of their own. Its member is the active sidecar, which thereby holds the lease.
@@ -61,8 +61,9 @@ type Marker struct {
 	Stopped   bool      // the cluster's last sidecar wrote its final offsets and exited
 	Changed   time.Time // when its offsets last changed, by its own clock; up to 70 s too early; zero if unknown
 
-	topic       string // whose offset is the marker; "" if there is no marker
-	deniedGroup string // the scoped group, if Group is used because the ACLs for it are missing
+	topic       string   // whose offset is the marker; "" if there is no marker
+	topics      []string // those of all markers, including older ones
+	deniedGroup string   // the scoped group, if Group is used because the ACLs for it are missing
 }
 
 // LeaseSession returns how long the lease can outlive its holder: the session timeout that the holder announced,
@@ -91,7 +92,7 @@ func (m Marker) deadHolderExpiry() time.Duration {
 }
 
 // OwnGroup returns the id of the sidecars' own upstream group, without the scope.
-func (m *Mirror) OwnGroup() string { return "__offset_sidecar." + m.Config.Cluster }
+func (m *Mirror) OwnGroup() string { return lookup.OwnPrefix + m.Config.Cluster }
 
 func (m *Mirror) scope() string {
 	if m.Config.Scope == nil {
@@ -168,6 +169,11 @@ func (m *Mirror) readMarker(ctx context.Context, id string) (Marker, error) {
 		Changed:   changedAt(newest),
 		topic:     newest.Topic,
 	}
+	for _, o := range offsets {
+		if o.Offset >= 0 {
+			marker.topics = append(marker.topics, o.Topic)
+		}
+	}
 	if marker.Active {
 		member := described.Members[0]
 		marker.Holder = ParseIdentity(member.ClientID, member.ClientHost)
@@ -205,7 +211,7 @@ func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
 }
 
 // Lease is like Marker, but a missing marker is no error, because Kafka's offset retention deletes it. Sidecars without
-// the ACLs for the marker do not keep their lease either, so in that case it returns [ErrLeaseDenied].
+// the ACL for their group hold no lease, so in that case it returns [ErrLeaseDenied].
 func (m *Mirror) Lease(ctx context.Context) (Marker, error) {
 	marker, err := m.findMarker(ctx)
 	// This error only adds which ACLs to grant, which is no help without a login.
@@ -223,50 +229,42 @@ func (m *Mirror) Lease(ctx context.Context) (Marker, error) {
 	return marker, nil
 }
 
-// CheckLeaseACLs returns [ErrLeaseDenied], with the fix, if the login may not hold the lease and write the marker in
-// the group id. It changes nothing.
+// CheckLeaseACLs returns [ErrLeaseDenied], with the fix, if the login may not hold the lease in the group id. It changes
+// nothing.
 func CheckLeaseACLs(ctx context.Context, upstream api.Requester, id string) error {
-	denied, err := DeniedTopics(ctx, upstream, id, group.OffsetsTopic)
-	if len(denied) > 0 {
+	isDenied, err := IsGroupDenied(ctx, upstream, id)
+	if isDenied {
 		return leaseDenied(id)
 	}
 	return err
 }
 
-// DeniedTopics returns those of the topics in which ACLs keep the login from committing a group's offsets.
-func DeniedTopics(ctx context.Context, upstream api.Requester, id string, topics ...string) ([]string, error) {
+// IsGroupDenied reports whether ACLs keep the login from joining a group, and from committing its offsets.
+func IsGroupDenied(ctx context.Context, upstream api.Requester, id string) (bool, error) {
 	const withOperations = true
 	described, err := lookup.DescribeClassic(ctx, upstream, id, withOperations)
 	if errors.Is(err, kerr.GroupAuthorizationFailed) || lookup.LacksRead(described.AuthorizedOperations) {
+		return true, nil
+	}
+	return false, err
+}
+
+// DeniedTopics returns those of the topics in which ACLs keep the login from committing a group's offsets.
+func DeniedTopics(ctx context.Context, upstream api.Requester, id string, topics ...string) ([]string, error) {
+	isDenied, err := IsGroupDenied(ctx, upstream, id)
+	if isDenied {
 		return topics, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	req := kmsg.NewPtrMetadataRequest()
-	req.IncludeTopicAuthorizedOperations = true
-	for _, topic := range topics {
-		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
-	}
-	response, err := upstream.Request(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-
-	var denied []string
-	for _, t := range response.(*kmsg.MetadataResponse).Topics {
-		isHidden := t.ErrorCode == kerr.TopicAuthorizationFailed.Code
-		lacksRead := t.ErrorCode == 0 && lookup.LacksRead(t.AuthorizedOperations)
-		if t.Topic != nil && (isHidden || lacksRead) {
-			denied = append(denied, *t.Topic)
-		}
-	}
-	return denied, nil
+	access, err := lookUpTopics(ctx, upstream, topics...)
+	return slices.DeleteFunc(slices.Clone(topics), func(topic string) bool { return access[topic] != denied }), err
 }
 
 func leaseDenied(id string) error {
-	return fmt.Errorf("%w; grant Read on the group %s and on the topic %s", ErrLeaseDenied, id, group.OffsetsTopic)
+	return fmt.Errorf("%w; grant Read on the group %s", ErrLeaseDenied, id)
 }
 
 // UnscopedLease reads the unscoped group. Active is false if its holder is known to have another scope.

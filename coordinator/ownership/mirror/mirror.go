@@ -60,6 +60,8 @@ type Config struct {
 	ExtraWait func() time.Duration
 	// RefreshUrgently, if set, replaces [Loop.Refresh] in an urgent action.
 	RefreshUrgently func(ctx context.Context, names []string, ids [][16]byte) error
+	// CreateTopic, if set, creates the sidecars' own topic.
+	CreateTopic func(ctx context.Context, topic string) error
 	// Peers is true if there are other sidecars, or may be.
 	Peers bool
 	// PeerIsActive reports whether another sidecar of this cluster is active.

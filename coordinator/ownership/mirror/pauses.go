@@ -3,66 +3,108 @@ package mirror
 import (
 	"context"
 	"errors"
-	"slices"
+	"fmt"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// extractPauses moves the copy of a group's pauses from r.Offsets to r.Pauses.
-func extractPauses(r *ownership.Result) {
-	i := slices.IndexFunc(r.Offsets, func(o group.Offset) bool { return o.Partition == group.PauseCopyPartition })
-	if i < 0 {
-		return
-	}
+// A group's pauses are saved in an upstream group of the sidecars' own (lookup.PausesGroup), as an offset's metadata.
 
-	// A group that consumes __consumer_offsets has a real offset in that place.
-	if r.Offsets[i].Offset >= 0 {
-		r.PauseOffsetInUse = true
-		return
-	}
+// readWithPauses is read, and meanwhile gets the group's saved pauses. Their error is r.ConfigErr.
+func (m *Mirror) readWithPauses(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 
-	r.Pauses = r.Offsets[i].Metadata
-	r.Offsets = slices.Delete(r.Offsets, i, i+1)
-}
-
-// writePauses writes the copy of a group's pauses, and deletes it if it is empty. A rejection that concerns only the
-// copy is r.ConfigErr, and does not fail the action.
-func (m *Mirror) writePauses(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
-	offset := group.Offset{Partition: group.PauseCopyPartition, Offset: -1, LeaderEpoch: -1, Metadata: a.Pauses}
-	codes, err := m.commit(ctx, a.Group, a.Claim, []group.Offset{offset})
-	if err == nil {
-		err = kerr.ErrorForCode(codes[group.PauseCopyPartition])
-	}
-	if rejection := rejectionOfPauses(err); rejection != nil {
-		r.ConfigErr = rejection
-		return nil
-	}
-	if err != nil || a.Pauses != "" {
+	var saved lookup.SavedPauses
+	wait := inBackground(func() (err error) {
+		saved, err = lookup.FetchPauses(ctx, m.upstream, m.Config.Cluster, a.Group)
+		return err
+	})
+	if err := m.read(ctx, a, r); err != nil {
 		return err
 	}
 
-	err = m.deleteOffsets(ctx, &ownership.Action{Group: a.Group, Partitions: []group.Partition{group.PauseCopyPartition}}, r)
-	if r.NotDeleted {
-		r.ConfigErr = ownership.ErrPauseOffsetKept
+	// Sidecars that may not use that group have saved nothing in it.
+	if err := wait(); !api.IsRejection(err) {
+		r.ConfigErr = err
+	}
+	r.Pauses = saved.Or(r.PauseRow)
+	return nil
+}
+
+// writePauses saves a group's pauses, and then removes the row of an earlier version.
+func (m *Mirror) writePauses(ctx context.Context, a *ownership.Action) error {
+	err := m.savePauses(ctx, a)
+
+	// The row is the only copy of a pause that could not be saved.
+	mayRemoveRow := a.PauseRow != nil && (err == nil || a.Pauses == "")
+	if mayRemoveRow {
+		err = errors.Join(m.removePauseRow(ctx, a), err)
 	}
 	return err
 }
 
-// rejectionOfPauses explains to an operator why the upstream cluster does not store the copy. It returns nil for an
-// error that concerns the whole claim: a missing response, or a placeholder that is no longer a member.
-func rejectionOfPauses(err error) error {
-	switch {
-	case errors.Is(err, kerr.TopicAuthorizationFailed):
-		return errors.New("the sidecars lack the Read ACL on the topic " + group.OffsetsTopic)
-	case errors.Is(err, kerr.UnknownTopicOrPartition):
-		return errors.New("the upstream cluster hides the topic " + group.OffsetsTopic)
-	case errors.Is(err, kerr.OffsetMetadataTooLarge):
-		return errors.New("the pauses exceed the brokers' offset.metadata.max.bytes; name whole topics instead")
-	case api.IsRejection(err) && !ownership.IsNotMember(err):
+// savePauses commits a.Pauses, in the sidecars' own topic or else one of a.Topics.
+func (m *Mirror) savePauses(ctx context.Context, a *ownership.Action) error {
+	id := lookup.PausesGroup(m.Config.Cluster, a.Group)
+
+	// A group that was never paused gets no such group.
+	if a.Pauses == "" {
+		saved, err := lookup.FetchPauses(ctx, m.upstream, m.Config.Cluster, a.Group)
+		if err != nil || saved.Or(a.PauseRow) == "" {
+			return explainRejection(err, id)
+		}
+	}
+
+	topics := a.Topics
+	if own := m.findings.load().ownTopic; own != "" {
+		topics = append([]string{own}, topics...)
+	}
+	metadata, err := lookup.SavedPauses{At: time.Now().UTC(), Pauses: []byte(a.Pauses)}.Metadata()
+	if err != nil {
 		return err
 	}
-	return nil
+
+	err = kerr.UnknownTopicOrPartition
+	for _, topic := range topics {
+		logEnd, _ := m.lookUpLogEnd(ctx, topic)
+		offset := group.Offset{Partition: group.Partition{Topic: topic}, Offset: logEnd, LeaderEpoch: -1, Metadata: metadata}
+		if err = m.commitOne(ctx, id, ownership.Claim{}, offset); !isTopicUnusable(err) {
+			break
+		}
+	}
+	return explainRejection(err, id)
+}
+
+// removePauseRow empties the lookup.PauseRow, and deletes it. A missing ACL is no error: an empty row means nothing,
+// and the saved pauses outrank any other.
+func (m *Mirror) removePauseRow(ctx context.Context, a *ownership.Action) error {
+	if *a.PauseRow != "" {
+		empty := group.Offset{Partition: lookup.PauseRow, Offset: -1, LeaderEpoch: -1}
+		if err := m.commitOne(ctx, a.Group, a.Claim, empty); err != nil && !isTopicUnusable(err) {
+			return fmt.Errorf("remove the pause of an earlier version: %v", err)
+		}
+	}
+	deletion := &ownership.Action{Group: a.Group, Partitions: []group.Partition{lookup.PauseRow}}
+	return m.deleteOffsets(ctx, deletion, &ownership.Result{})
+}
+
+// explainRejection adds the fix to an error of the group id, in which pauses are saved.
+func explainRejection(err error, id string) error {
+	switch {
+	case errors.Is(err, kerr.GroupAuthorizationFailed):
+		return ownership.PauseRejection{Err: err, Why: "the sidecars lack the Read ACL on the group " + id}
+	case isTopicUnusable(err):
+		return ownership.PauseRejection{Err: err, Why: "the sidecars have no topic of their own, and the group has none yet"}
+	case errors.Is(err, kerr.OffsetMetadataTooLarge):
+		return ownership.PauseRejection{
+			Err: err, Why: "the pauses exceed the brokers' offset.metadata.max.bytes; name whole topics instead",
+		}
+	}
+	return err
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -106,6 +108,12 @@ func (m *Mirror) commit(ctx context.Context, id string, c ownership.Claim,
 		}
 	}
 	return codes, nil
+}
+
+// commitOne is commit for a single offset, whose error code it returns as an error.
+func (m *Mirror) commitOne(ctx context.Context, id string, c ownership.Claim, offset group.Offset) error {
+	codes, err := m.commit(ctx, id, c, []group.Offset{offset})
+	return cmp.Or(err, kerr.ErrorForCode(codes[offset.Partition]))
 }
 
 // commitTopics groups offsets by topic, as an OffsetCommit request lists them.

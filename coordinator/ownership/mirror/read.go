@@ -137,14 +137,14 @@ func (m *Mirror) readCommittedAndPending(ctx context.Context, a *ownership.Actio
 	return nil
 }
 
-// fetchOffsets gets a group's offsets in all upstream topics, and the copy of its pauses.
+// fetchOffsets gets a group's offsets in all upstream topics, and any row with pauses.
 func (m *Mirror) fetchOffsets(ctx context.Context, id string, r *ownership.Result) (err error) {
 	r.Offsets, err = lookup.FetchOffsets(ctx, m.upstream, id)
 	if err != nil {
 		return err
 	}
 
-	extractPauses(r)
+	r.Offsets, r.PauseRow = lookup.CutPauseRow(r.Offsets)
 	r.Offsets = slices.DeleteFunc(r.Offsets, func(o group.Offset) bool { return m.isLocalTopic(o.Topic) })
 	return nil
 }

@@ -50,7 +50,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 	return nil
 }
 
-// readOwnGroup reads the marker, and makes the lease use the group and the topic in which it was found.
+// readOwnGroup reads the marker, and makes the lease use the group in which it was found.
 func (l *lease) readOwnGroup(ctx context.Context) (marker Marker, err error) {
 	if l.Conflict() == nil {
 		marker, err = l.findMarker(ctx)
@@ -75,8 +75,10 @@ func (l *lease) readOwnGroup(ctx context.Context) (marker Marker, err error) {
 	l.others.lastRead = marker
 	l.findings.recordScoped(l.group != l.OwnGroup())
 
-	// The old marker must be overwritten. With two of them, only clocks could tell which is newer.
-	l.writer.useTopic(marker.topic)
+	l.writer.noteMarkers(marker)
+	if l.isOwnTopic(marker.topic) {
+		l.findings.recordOwnTopic(marker.topic)
+	}
 	return marker, nil
 }
 

@@ -129,6 +129,7 @@ func TestLongLeaseOfALostClusterIsNoConflict(t *testing.T) {
 
 func TestMarkerFollowsTheEndOfItsPartition(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		for _, end := range []int64{7, 5000} {
 			w.Upstream.WithLock(func() { w.Upstream.LogEnd = end })
 			time.Sleep(15 * time.Second)

@@ -129,7 +129,7 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 
 	// The offsets and pauses are copied upstream without delay, and the description shows how far that has got.
 	rt.loop.Update(func(now time.Time, m *ownership.Machine) {
-		described.PauseCopy = &group.PauseCopy{Leftover: m.HasLeftoverPauseOffset(id)}
+		described.PauseCopy = &group.PauseCopy{}
 		described.OffsetCopy = m.CopyOffsets(now, id)
 		if err := m.CopyPauses(now, id); err != nil {
 			described.PauseCopy = &group.PauseCopy{Problem: err.Error(), Pending: errors.Is(err, ownership.ErrPausesPending)}

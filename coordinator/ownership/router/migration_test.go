@@ -977,7 +977,7 @@ func TestHandoverOfAReplacedClusterNamesTheCause(t *testing.T) {
 			successor := "0f5a3c1e-90a4-8001-8f53-1c7a1b2d3e4f"
 			w.Upstream.MustRequest(t, &kmsg.OffsetCommitRequest{
 				Group: w.Mirror.OwnGroup(), Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
-					Topic:      group.OffsetsTopic,
+					Topic:      w.Mirror.OwnGroup(),
 					Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &successor}},
 				}},
 			})

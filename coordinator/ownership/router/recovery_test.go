@@ -32,12 +32,26 @@ func afterRecovery(t *testing.T, before, meanwhile, test func(w *sidecar)) {
 
 func nothing(*sidecar) {}
 
+// The copy is out of date after a resume under a version that keeps its pauses elsewhere.
+func TestRecoveryDoesNotUndoAResume(t *testing.T) {
+	var paused string
+	pauseAndResume := func(w *sidecar) {
+		expectCommand(w, group.PauseAction, "NONE", "")
+		time.Sleep(time.Minute)
+		paused = upstreamPauses(w)
+		expectCommand(w, group.ResumeAction, "NONE", "")
+	}
+	afterRecovery(t, pauseAndResume, func(w *sidecar) { savePauses(w, paused) }, func(w *sidecar) {
+		expectCopy(w, 0, true)
+		expectCopy(w, time.Minute, false)
+		expectPaused(w, false)
+	})
+}
+
 func TestRecoveryKeepsThePausesOfBothSides(t *testing.T) {
 	pauseOthersUpstream := func(w *sidecar) {
-		req := commit(group.OffsetsTopic, -1).(*kmsg.OffsetCommitRequest)
-		req.Topics[0].Partitions[0].Metadata = new(`{"pauses":[{"topic":"orders","partition":-1},` +
+		savePauses(w, `{"pauses":[{"topic":"orders","partition":-1},`+
 			`{"topic":"orders","partition":0,"resumed":true},{"topic":"orders","partition":1,"resumed":true}]}`)
-		w.Upstream.MustRequest(w.T, req)
 	}
 	pauseFirst := func(w *sidecar) { expectCommand(w, group.PauseAction, "NONE", "") }
 	afterRecovery(t, pauseFirst, pauseOthersUpstream, func(w *sidecar) {

@@ -2,7 +2,6 @@ package production
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -109,15 +108,21 @@ func (c *Client) Read(ctx context.Context) (*State, error) {
 	if err != nil {
 		return nil, c.WrapErr("fetching offsets of group "+phrase.Group(c.Group), err)
 	}
+	offsets, pauseRow := lookup.CutPauseRow(offsets)
 	for _, o := range offsets {
-		switch {
-		case o.Offset >= 0:
+		if o.Offset >= 0 {
 			s.Offsets[o.Partition] = o.Offset
-		case o.Partition == group.PauseCopyPartition:
-			// A copy that is empty or unreadable shows no pause.
-			var control group.Control
-			_ = json.Unmarshal([]byte(o.Metadata), &control)
-			s.Pauses = control.Pauses
+		}
+	}
+
+	// Only the claim shows which sidecars have the group, and so where they save its pauses.
+	if len(s.Claims) > 0 {
+		saved, err := lookup.VisiblePauses(ctx, c.Raw, s.Claims[0], c.Group, pauseRow)
+		if err != nil {
+			return nil, c.WrapErr("fetching the pauses of group "+phrase.Group(c.Group), err)
+		}
+		if saved != nil {
+			s.Pauses = saved.Pauses
 		}
 	}
 

@@ -160,6 +160,7 @@ func (d *doctor) runChecks(ctx context.Context) {
 		d.checkTopics(ctx)
 		d.checkGroups(ctx)
 		d.checkElections(ctx)
+		d.checkPauses(ctx)
 		d.checkClock(ctx)
 	}
 	d.checkDisk()

@@ -46,8 +46,6 @@ func (p *pauseChange) copyError(ctx context.Context, d *group.Description) error
 		problem = phrase.Escape(d.PauseCopy.Problem)
 	case p.hasUncopiedStart(d):
 		problem = "the upstream cluster has not confirmed the first offset of a partition yet"
-	case d.PauseCopy.Leftover:
-		p.warnOfLeftover()
 	}
 	if problem == "" {
 		return nil
@@ -60,11 +58,4 @@ func (p *pauseChange) copyError(ctx context.Context, d *group.Description) error
 		return nil
 	}
 	return err
-}
-
-func (p *pauseChange) warnOfLeftover() {
-	removal := phrase.Command{Args: []string{"kafka-consumer-groups.sh", "--bootstrap-server", "BROKER"}}.
-		With("--delete-offsets", "--group", p.group, "--topic", group.OffsetsTopic+":0")
-	p.invocation.Warnf("the sidecars lack the Delete ACL on the group, so it keeps an empty offset in %s, "+
-		"which some tools count as lag. To remove it, run: %s\n", group.OffsetsTopic, removal)
 }
