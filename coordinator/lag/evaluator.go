@@ -213,6 +213,9 @@ func (e *evaluator) observe(topic *health.GroupTopic, series *health.GroupPartit
 	name := TopicPartition{topic.Name, series.Partition}
 	previous := e.takePrevious(name)
 	isPaused := e.group.Pauses.Has(group.Partition{Topic: name.Topic, Index: name.Partition})
+	if series.Offset == group.StartOfLog && log.start >= 0 {
+		series.Offset = log.start
+	}
 	if series.Offset < 0 && !isPaused && e.isIgnored(topic, previous) {
 		return
 	}

@@ -72,7 +72,7 @@ func (r *Report) CanHaveStatus() bool {
 // AddReplay adds the results of the last scan to a report from a broker.
 func (r *Report) AddReplay(scans *lag.Replay) {
 	// The scan adds the partitions without an offset itself, with what it knows about them.
-	r.Offsets = slices.DeleteFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Offset < 0 })
+	r.Offsets = slices.DeleteFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Offset == -1 })
 	r.addScan(scans.Latest())
 	r.AddUncommittedPartitions()
 }

@@ -326,7 +326,7 @@ func (r *Report) Overview() group.Overview {
 			Assignment: EncodeAssignment(m.Partitions)})
 	}
 	for _, c := range r.Offsets {
-		if c.Offset < 0 {
+		if c.Offset == -1 {
 			continue // its offset is pending in a transaction
 		}
 		o.Offsets = append(o.Offsets, group.OverviewOffset{Topic: c.Topic, Partition: c.Partition, Offset: c.Offset})

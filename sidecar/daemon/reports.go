@@ -284,7 +284,7 @@ func (s *Sidecar) addLogOffsets(ctx context.Context, r *report.Report) (timedOut
 		o := &r.Offsets[i]
 		at := lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}
 		if start, known := starts[at]; known {
-			o.Start = &start
+			o.SetStart(start)
 		}
 		if end, known := ends[at]; known {
 			o.End = &end

@@ -95,7 +95,7 @@ func (l *logs) addLag(r *report.Report) {
 			continue
 		}
 
-		o.Start = &log.start
+		o.SetStart(log.start)
 		o.End = &log.end
 		if o.Offset >= 0 && r.Reason != report.ReasonShare {
 			o.Lag = new(lag.Unread(o.Offset, max(log.start, o.NothingUntil), log.end))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -15,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// CommittedOffsets returns a group's committed offsets.
+// CommittedOffsets returns a group's committed offsets, with the start of the log in place of [group.StartOfLog].
 func (k *Kafka) CommittedOffsets(ctx context.Context, group string) (kadm.OffsetResponses, error) {
 	return k.CommittedOffsetsFrom(ctx, k.Raw, group)
 }
@@ -35,6 +36,10 @@ func (k *Kafka) CommittedOffsetsFrom(
 		return nil, k.WrapErr("fetching offsets of group "+phrase.Group(group), err)
 	}
 
+	if err := k.resolveStarts(ctx, offsets); err != nil {
+		return nil, fmt.Errorf("group %s: %w", phrase.Group(group), err)
+	}
+
 	committed := kadm.OffsetResponses{}
 	for _, o := range offsets {
 		if o.Offset >= 0 {
@@ -44,6 +49,38 @@ func (k *Kafka) CommittedOffsetsFrom(
 		}
 	}
 	return committed, nil
+}
+
+// resolveStarts replaces each [group.StartOfLog] by the offset that it stands for, unless its partition is gone.
+func (k *Kafka) resolveStarts(ctx context.Context, offsets []group.Offset) error {
+	var topics []string
+	for _, o := range offsets {
+		if o.Offset == group.StartOfLog && !slices.Contains(topics, o.Topic) {
+			topics = append(topics, o.Topic)
+		}
+	}
+	if len(topics) == 0 {
+		return nil
+	}
+
+	startOf, err := k.ListOffsets(ctx, LogStart, topics...)
+	if err != nil {
+		return err
+	}
+	for i, o := range offsets {
+		if o.Offset != group.StartOfLog {
+			continue
+		}
+
+		switch start, err := startOf(o.Topic, o.Index); {
+		case err == nil:
+			offsets[i].Offset = start
+		case !errors.Is(err, kerr.UnknownTopicOrPartition):
+			return fmt.Errorf("its offset in %s is the start of the log, which is unknown: %w",
+				phrase.Partition(o.Topic, o.Index), err)
+		}
+	}
+	return nil
 }
 
 // CommitOffsets commits offsets for a group without members, and returns each partition's result.
