@@ -67,7 +67,9 @@ func (c *Coordinator) startPaused(term uint64, id string, partitions []group.Uns
 		}
 	}
 
-	starts = append(starts, c.startsOfNewLogs(ctx, pausedAt)...)
+	for p, start := range lag.StartsOfNewLogs(ctx, c.upstream, pausedAt) {
+		starts = append(starts, group.Target{Topic: p.Topic, Partition: p.Partition, Offset: start})
+	}
 	if len(starts) == 0 {
 		return
 	}
@@ -118,31 +120,4 @@ func (c *Coordinator) fetchAsConsumer(
 	case <-ctx.Done():
 	}
 	return offsets
-}
-
-// startsOfNewLogs returns the start of each log that is empty, or whose first record is no older than its time, in Unix
-// milliseconds.
-func (c *Coordinator) startsOfNewLogs(ctx context.Context, times map[lag.TopicPartition]int64) (starts []group.Target) {
-	list := func(timestampOf func(lag.TopicPartition) int64) map[lag.TopicPartition]int64 {
-		timestamps := map[lag.TopicPartition]int64{}
-		for p := range times {
-			timestamps[p] = timestampOf(p)
-		}
-		found, _ := lag.ListOffsets(ctx, c.upstream, timestamps, lag.ReadCommitted)
-		return found
-	}
-	oldest := list(func(lag.TopicPartition) int64 { return Earliest })
-	ends := list(func(lag.TopicPartition) int64 { return Latest })
-	firstNew := list(func(p lag.TopicPartition) int64 { return times[p] })
-
-	for p, start := range oldest {
-		isStart := func(found map[lag.TopicPartition]int64) bool {
-			offset, exists := found[p]
-			return exists && offset == start
-		}
-		if start >= 0 && (isStart(ends) || isStart(firstNew)) {
-			starts = append(starts, group.Target{Topic: p.Topic, Partition: p.Partition, Offset: start})
-		}
-	}
-	return starts
 }

@@ -14,7 +14,7 @@ import (
 const HomeConfig = "offset-sidecar.home"
 
 // WarningQuery is a further value of HomeConfig, which changes nothing. The response reports
-// ownership.Machine.ConfigWarning instead. Older versions reject it.
+// ownership.Machine.Warnings instead. Older versions reject it.
 const WarningQuery = "warning"
 
 // ControlConfig is the name of the group configuration through which operators seek, pause and resume a group. Its

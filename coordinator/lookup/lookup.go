@@ -27,6 +27,7 @@ type Group struct {
 	Type    api.GroupType
 	Members []Member // of a classic or KIP-848 group, including placeholders
 	Others  []string // text for the members of other types of group, and for those that ACLs hide
+	Topics  []string // that the members consume, perhaps repeated; a classic group hides them during a rebalance
 
 	Stable            bool   // it has the protocol type "consumer" and is not rebalancing
 	Protocol          string // the selected one; "" during a rebalance
@@ -99,6 +100,11 @@ func describe(ctx context.Context, upstream api.Requester, id string,
 			ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost, Instance: m.InstanceID,
 			Subscription: m.ProtocolMetadata,
 		})
+		if g.Stable {
+			var subscription kmsg.ConsumerMemberMetadata
+			_ = subscription.ReadFrom(m.ProtocolMetadata) // the topics come first, so a later error does not matter
+			g.Topics = append(g.Topics, subscription.Topics...)
+		}
 	}
 	return g, nil
 }
@@ -175,6 +181,11 @@ func DescribeAs(ctx context.Context, upstream api.Requester, id string, t api.Gr
 					ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost, Instance: m.InstanceID,
 					HasPartitions: len(m.Assignment.TopicPartitions) > 0,
 				})
+				// Only the assignment has the topics that match a pattern.
+				g.Topics = append(g.Topics, m.SubscribedTopics...)
+				for _, t := range m.Assignment.TopicPartitions {
+					g.Topics = append(g.Topics, t.Topic)
+				}
 				g.HasClassicMembers = g.HasClassicMembers || m.MemberType == group.ClassicMemberType
 			}
 		}

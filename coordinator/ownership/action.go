@@ -17,6 +17,7 @@ const (
 	Describe      ActionKind = iota // get the group's type and members
 	Read                            // Describe, then get its offsets unless others are in it
 	ReadPending                     // get its offsets, and which of them are in open transactions
+	FindStarts                      // get the start of those logs that are empty or new
 	Check                           // send the placeholder's heartbeat, or refresh topic metadata
 	Join                            // add the placeholder, take an old one over, or rejoin
 	Write                           // commit offsets
@@ -29,8 +30,8 @@ const (
 
 func (k ActionKind) String() string {
 	return [...]string{
-		"describe", "read", "read-pending", "check", "join", "write", "leave", "delete-offsets", "delete-group",
-		"write-config", "write-pauses",
+		"describe", "read", "read-pending", "find-starts", "check", "join", "write", "leave", "delete-offsets",
+		"delete-group", "write-config", "write-pauses",
 	}[k]
 }
 
@@ -59,10 +60,15 @@ type Action struct {
 	Topics     []string           // to refresh, or to get pending offsets for
 	TopicIDs   [][16]byte         // further topics to get pending offsets for
 	Offsets    []group.Offset     // to commit; -1 stands for none
-	Partitions []group.Partition  // to delete
+	Partitions []group.Partition  // to delete, or to find the starts of
 	Config     map[string]*string // the entries that are set
 	Pauses     string             // to store, in one of Topics if the sidecars have none of their own
 	PauseRow   *string            // to remove; see Result.PauseRow
+
+	// WithStarts adds to a Describe the group's offsets, and a FindStarts of what its members consume without one.
+	WithStarts bool
+	// Since is the time in Unix milliseconds from which the records of a log are new to FindStarts, if it is positive.
+	Since int64
 
 	// Options of Join.
 	Offer       Offer
@@ -107,6 +113,9 @@ type Result struct {
 
 	LogStarts map[group.Partition]int64 // see Action.WithLogStarts; lacks the partitions whose lookup has failed
 
+	Starts    map[group.Partition]int64 // that FindStarts has found
+	Unstarted []group.Partition         // its other partitions, which have older records or no leader
+
 	Pauses   string  // the copy of the group's pauses
 	PauseRow *string // the pauses that a version up to 0.9.0 has left among its offsets; nil if there is no such row
 
@@ -140,6 +149,7 @@ type UpstreamGroup struct {
 
 	// These are not set for share and streams groups.
 	MemberIDs    []string // in the order of Members
+	Topics       []string // that the members consume, as far as Kafka shows that
 	OtherClaims  int      // how many of Members are placeholders of other sidecar clusters
 	OtherCluster string   // the name of one of those clusters
 	Stable       bool     // the group has the protocol type "consumer" and is not rebalancing

@@ -131,11 +131,18 @@ func (m *Machine) completeAdoption(e *entry, owner Owner, a *Action, r *Result) 
 		next.Reason = Transactions
 	}
 
+	// The outcome of an open transaction takes precedence over a start.
+	starts := m.recordedStarts(e.id)
+	for _, p := range r.Pending {
+		delete(starts, p)
+	}
+
 	// The owner comes last, so that a failover cannot leave a local group with only some of its offsets.
 	var configErr error
 	stored := m.editOrRetry(e, func(ed group.Editor) {
 		configErr = m.adoptConfig(ed, e.id, r.Config)
 		m.replaceOffsets(ed, e.id, a.cluster, r.Offsets)
+		m.storeStarts(ed, e, starts)
 		putOwner(ed, e.id, next)
 	})
 	if !stored {

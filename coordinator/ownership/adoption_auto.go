@@ -14,7 +14,7 @@ import (
 
 // A group with the reason DirectMembers is adopted without an operator once all its members use the sidecars, or when
 // a consumer joins it and it is empty. An adoption stops all members until the last has revoked its partitions, so it
-// waits while one is known to be stalled, unless a join needs it.
+// waits while one is known to be stalled, or could skip records (starts.go), unless a join needs it.
 const (
 	// AdoptAfter is how long all members of a group must have come through the sidecars before it is adopted. It spans
 	// the gaps in a rolling update, and the restart of a direct consumer.
@@ -143,7 +143,9 @@ func (m *Machine) rejectUntilAdopted(id string, owner Owner) Decision {
 }
 
 // watchMembers starts an automatic adoption once all members have come through the sidecars for AdoptAfter.
-func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
+func (m *Machine) watchMembers(e *entry, a *Action, r *Result) {
+	g := &r.Group
+
 	// The sidecars have access, so the next denial is worth a warning again.
 	e.migration.warned = false
 
@@ -156,7 +158,12 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 
 	watch.startCountdown(m.now)
 	m.noteStalledMembers(e, g)
-	if watch.allRelayed.length(m.now) < AdoptAfter || watch.hasSilentMember() || watch.stalled != "" {
+	if !a.WithStarts || watch.allRelayed.length(m.now) < AdoptAfter {
+		return
+	}
+
+	m.noteUnstartedPartitions(e, r.Unstarted)
+	if watch.hasSilentMember() || watch.stalled != "" || watch.unstarted != "" {
 		return
 	}
 
@@ -164,15 +171,35 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 		return
 	}
 	m.log(slog.LevelInfo, "all members connect through sidecars, adopting the group", e.id)
+	m.recordStarts(e, r)
+}
+
+// joinNeedsAdoption reports whether a consumer cannot join a group until it is adopted.
+func (m *Machine) joinNeedsAdoption(e *entry) bool {
+	return m.now.Sub(e.migration.watch.neededAt) < AdoptAfter
+}
+
+// noteUnstartedPartitions records the partitions in which an automatic adoption waits for an offset.
+func (m *Machine) noteUnstartedPartitions(e *entry, partitions []group.Partition) {
+	watch := &e.migration.watch
+	wasWaiting := watch.unstarted != ""
+
+	watch.unstarted = ""
+	if !m.joinNeedsAdoption(e) {
+		watch.unstarted = listPartitions(partitions)
+	}
+	if watch.unstarted != "" && !wasWaiting {
+		m.log(slog.LevelInfo, "partitions with records have no offset, adoption postponed", e.id,
+			"partitions", watch.unstarted, "hint", "run 'offset-sidecar groups explain GROUP'")
+	}
 }
 
 // noteStalledMembers records the stalled members that an automatic adoption waits for.
 func (m *Machine) noteStalledMembers(e *entry, g *UpstreamGroup) {
 	watch := &e.migration.watch
-	joinNeedsAdoption := m.now.Sub(watch.neededAt) < AdoptAfter
 
 	var names []string
-	if !joinNeedsAdoption && m.cfg.StalledMembers != nil {
+	if !m.joinNeedsAdoption(e) && m.cfg.StalledMembers != nil {
 		stalled := m.cfg.StalledMembers(e.id)
 		for i, member := range g.MemberIDs {
 			if slices.Contains(stalled, member) {

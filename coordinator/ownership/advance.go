@@ -62,6 +62,12 @@ func (m *Machine) next(e *entry) *Action {
 	case Returning, Writing:
 		owner = m.advanceHandover(e, owner)
 	}
+
+	if m.awaitsStarts(e, e.id, owner.Phase) {
+		if a := m.nextFindStarts(e); a != nil {
+			return a
+		}
+	}
 	return m.nextLocal(e, owner)
 }
 
@@ -210,7 +216,9 @@ func (m *Machine) outlastedSession(a *Action, r *Result) bool {
 func (m *Machine) actionSucceeded(e *entry, a *Action, r *Result) {
 	switch a.Kind {
 	case Describe:
-		m.finishDescribe(e, &r.Group)
+		m.finishDescribe(e, a, r)
+	case FindStarts:
+		m.finishFindStarts(e, a, r)
 	case Read:
 		m.finishRead(e, a, r)
 	case Check:

@@ -30,6 +30,8 @@ type Conflict struct {
 	Parked    string `json:"parked,omitempty"`    // the direct consumers that wait for a handover
 
 	AdoptionAwaits string `json:"adoption_awaits,omitempty"` // the stalled members that its adoption waits for
+	// The partitions that have records but no offset, for which its adoption waits.
+	AdoptionAwaitsOffsets string `json:"adoption_awaits_offsets,omitempty"`
 
 	Deleting       bool   `json:"deleting,omitempty"`        // it is deleted, but not yet upstream
 	MigrationError string `json:"migration_error,omitempty"` // why its last migration failed, if that was recent
@@ -44,11 +46,12 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	}
 
 	c := Conflict{
-		Occupied:       e.obstacle.isReportedAsBlocked(),
-		Trouble:        e.obstacle.trouble,
-		Unprotected:    e.protection.whyMissing,
-		AdoptionAwaits: e.migration.watch.stalled,
-		Deleting:       m.importOf(id).state == deleting && m.isMirrored(id) && !m.state.Info(id).Exists,
+		Occupied:              e.obstacle.isReportedAsBlocked(),
+		Trouble:               e.obstacle.trouble,
+		Unprotected:           e.protection.whyMissing,
+		AdoptionAwaits:        e.migration.watch.stalled,
+		AdoptionAwaitsOffsets: e.migration.watch.unstarted,
+		Deleting:              m.importOf(id).state == deleting && m.isMirrored(id) && !m.state.Info(id).Exists,
 	}
 	if e.migration.failure != nil && now.Sub(e.migration.failedAt) < DeniedFor {
 		c.MigrationError = e.migration.failure.Error()

@@ -2,12 +2,9 @@ package ownership
 
 import (
 	"log/slog"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // A merge must not go back to an offset that has expired (merge_lower.go), but only the partition's leader knows whether
@@ -19,44 +16,6 @@ import (
 
 // rewindCheckInterval is the pause between the Reads of a group with unchecked rewinds.
 const rewindCheckInterval = 5 * time.Second
-
-// uncheckedRewinds has the offsets to which a merge has rewound a group's partitions without a leader.
-type uncheckedRewinds map[group.Partition]int64
-
-func decodeRewinds(value []byte) uncheckedRewinds {
-	fields, _ := fieldsOf(value, 0)
-	reader := kbin.Reader{Src: fields}
-
-	rewinds := uncheckedRewinds{}
-	for len(reader.Src) > 0 {
-		p := group.Partition{Topic: reader.String(), Index: reader.Int32()}
-		offset := reader.Int64()
-		if !reader.Ok() {
-			break
-		}
-		rewinds[p] = offset
-	}
-	return rewinds
-}
-
-// encode returns the value of the group's record, or nil if it needs none.
-func (u uncheckedRewinds) encode() []byte {
-	if len(u) == 0 {
-		return nil
-	}
-
-	value := newValue()
-	for _, p := range u.partitions() {
-		value = kbin.AppendString(value, p.Topic)
-		value = kbin.AppendInt32(value, p.Index)
-		value = kbin.AppendInt64(value, u[p])
-	}
-	return value
-}
-
-func (u uncheckedRewinds) partitions() []group.Partition {
-	return slices.SortedFunc(maps.Keys(u), group.Partition.Compare)
-}
 
 func (m *Machine) hasUncheckedRewinds(id string) bool {
 	return m.state.Lookup(group.RewindsRecord, id) != nil

@@ -134,7 +134,7 @@ type merge struct {
 
 	restartsStopped bool // a partition restarts only because no consumer is alive
 
-	unchecked uncheckedRewinds  // from earlier merges and this one
+	unchecked offsetTable       // from earlier merges and this one
 	checked   []group.Partition // those of them that this merge settles
 }
 
@@ -177,10 +177,10 @@ func (mg *merge) compare() {
 	state := mg.machine.state
 	id := mg.entry.id
 
-	mg.unchecked = uncheckedRewinds{}
+	mg.unchecked = offsetTable{}
 	if mg.hasBases() {
 		mg.bases = state.Bases(id)
-		mg.unchecked = decodeRewinds(state.Lookup(group.RewindsRecord, id))
+		mg.unchecked = decodeOffsetTable(state.Lookup(group.RewindsRecord, id))
 	}
 	_, mg.subscribed = state.GroupTopics(id)
 	mg.pending = mg.result.pendingSet()

@@ -36,7 +36,9 @@ const immediately time.Duration = 0
 func (m *Machine) setOwner(e *entry, owner Owner) bool {
 	stored := m.editOrRetry(e, func(ed group.Editor) {
 		putOwner(ed, e.id, owner)
-		if owner.Phase.IsUpstream() {
+
+		// An adoption has no bases to begin with, and keeps its starts.
+		if owner.Phase.IsUpstream() && !owner.Phase.isAdoption() {
 			ed.DeleteBases(e.id)
 		}
 		if owner.Phase == Returning {
@@ -199,15 +201,16 @@ func (m *Machine) Failure(now time.Time, id string) error {
 	return nil
 }
 
-// ConfigWarning returns why a recent migration did not copy all of the group's configuration, or "".
-func (m *Machine) ConfigWarning(now time.Time, id string) string {
-	if e := m.entries[id]; e != nil && now.Sub(e.migration.configWarnedAt) < DeniedFor {
-		return e.migration.configWarning
+// Warnings returns where a recent migration may have skipped records, and why it did not copy all of the group's
+// configuration. Each is on a line of its own.
+func (m *Machine) Warnings(now time.Time, id string) string {
+	if e := m.entries[id]; e != nil && now.Sub(e.migration.warnedAt) < DeniedFor {
+		return strings.TrimSpace(e.migration.unstartedWarning + "\n" + e.migration.configWarning)
 	}
 	return ""
 }
 
-// warnOfConfig logs that a migration did not copy all of the group's configuration, and sets its ConfigWarning.
+// warnOfConfig logs that a migration did not copy all of the group's configuration, and adds it to the Warnings.
 func (m *Machine) warnOfConfig(e *entry, message string, err error, hint string) {
 	m.log(slog.LevelWarn, message, e.id, "err", err, "hint", hint)
 	e.migration.noteConfigWarning(fmt.Sprintf("%s (%v); %s", message, err, hint), m.now)
@@ -255,17 +258,21 @@ func (m *Machine) isUpstreamHung(e *entry) bool {
 	return e.action != nil && m.now.Sub(e.action.waitingSince) >= hungAfter
 }
 
-// evictsLater reports whether a request is the heartbeat of a KIP-848 member that keeps working until the classic
-// members of its migrating group have left. Otherwise the group would become classic, and its new generation would
-// invalidate their last commits.
-func (m *Machine) evictsLater(r *Request, phase Phase) bool {
-	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); !ok || beat.MemberEpoch <= 0 {
+// evictsLater reports whether a request is the heartbeat of a member that keeps working although its group migrates.
+// All do until the starts are known. KIP-848 members also do until the classic ones have left, or the group would become
+// classic, and its new generation would invalidate their last commits. The entry may be nil.
+func (m *Machine) evictsLater(e *entry, r *Request, phase Phase) bool {
+	beat, isConsumer := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest)
+	switch {
+	case !isConsumer:
+		return r.Body.Key() == int16(kmsg.Heartbeat) && m.awaitsStarts(e, r.Group, phase)
+	case beat.MemberEpoch <= 0:
 		return false
-	}
-	if phase == Returning {
+	case m.awaitsStarts(e, r.Group, phase):
+		return true
+	case phase == Returning:
 		return m.state.Info(r.Group).MixedProtocols
 	}
-	e := m.entries[r.Group]
 	return phase == Adopting && e != nil && e.migration.mixed
 }
 
@@ -303,7 +310,11 @@ func (m *Machine) nextRelayed(e *entry, owner Owner) *Action {
 	// Polling for an automatic adoption ends when no member uses a sidecar any more.
 	hasRelayedMembers := m.now.Sub(e.migration.watch.relayedAt) < ClaimSession
 	if owner.Reason == DirectMembers && hasRelayedMembers && m.mayAdopt(e) {
-		return m.nextDescribe(e, watchInterval)
+		a := m.nextDescribe(e, watchInterval)
+		if a != nil {
+			a.WithStarts = e.migration.watch.allRelayed.length(m.now) >= AdoptAfter
+		}
+		return a
 	}
 	return nil
 }
@@ -314,7 +325,7 @@ func (m *Machine) nextDescribe(e *entry, interval time.Duration) *Action {
 	if !m.acquirePollSlot(e, interval) {
 		return nil
 	}
-	return &Action{Kind: Describe}
+	return &Action{Kind: Describe, WithStarts: m.awaitsStarts(e, e.id, m.Owner(e.id).Phase)}
 }
 
 // acquirePollSlot is like acquireSlot, but first waits for the backoff, and for the interval since the last poll.
@@ -330,7 +341,7 @@ func (m *Machine) acquirePollSlot(e *entry, interval time.Duration) bool {
 
 // finishDescribe handles the description of a group whose members are upstream. It is ignored if the group has entered
 // another phase meanwhile.
-func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
+func (m *Machine) finishDescribe(e *entry, a *Action, r *Result) {
 	m.succeed(e)
 	followsOutage := m.now.Sub(e.migration.polledAt) >= hungAfter
 	e.migration.polledAt = m.now
@@ -342,14 +353,18 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 		if followsOutage {
 			e.migration.since = m.now
 		}
-		m.claimIfEmpty(e, owner, g)
+		if a.WithStarts && !m.recordStarts(e, r) {
+			return
+		}
+		m.claimIfEmpty(e, owner, &r.Group)
 	case Upstream:
-		m.reviewRelayed(e, owner, g)
+		m.reviewRelayed(e, owner, a, r)
 	}
 }
 
 // reviewRelayed decides from its description whether the upstream cluster remains a group's owner.
-func (m *Machine) reviewRelayed(e *entry, owner Owner, g *UpstreamGroup) {
+func (m *Machine) reviewRelayed(e *entry, owner Owner, a *Action, r *Result) {
+	g := &r.Group
 	if owner.Reason.upstreamOnly() {
 		e.demand.satisfyByDescribe(m.nextSequence())
 		e.obstacle.group = g
@@ -371,6 +386,6 @@ func (m *Machine) reviewRelayed(e *entry, owner Owner, g *UpstreamGroup) {
 	case m.mayAdoptEmpty(e, owner) && m.wantsImport(e):
 		m.adoptIfEmpty(e, g)
 	default:
-		m.watchMembers(e, g)
+		m.watchMembers(e, a, r)
 	}
 }

@@ -18,20 +18,23 @@ type migration struct {
 	mixed    bool      // the upstream KIP-848 group has classic members
 	warned   bool      // a warning about the delay has been logged
 
+	hasStarts bool // a handover has looked up its starts (starts.go)
+
 	postponed postponement // postponed.go
 	watch     memberWatch
 
 	// The outcome of the last migration.
-	failure        error // why it was cancelled
-	failedAt       time.Time
-	adoptedAt      time.Time
-	configWarning  string // why it did not copy all of the group's configuration, and how to fix that
-	configWarnedAt time.Time
+	failure          error // why it was cancelled
+	failedAt         time.Time
+	adoptedAt        time.Time
+	configWarning    string    // why it did not copy all of the group's configuration, and how to fix that
+	unstartedWarning string    // where it may have skipped records
+	warnedAt         time.Time // of either
 }
 
 // keepUntil returns until when the state of a migration that has ended is still reported, or delays an adoption.
 func (s *migration) keepUntil() time.Time {
-	until := later(s.failedAt, s.configWarnedAt).Add(DeniedFor)
+	until := later(s.failedAt, s.warnedAt).Add(DeniedFor)
 	until = later(until, s.watch.relayedAt.Add(ClaimSession))
 	return later(until, s.watch.upstreamAt.Add(AdoptAfter))
 }
@@ -42,6 +45,7 @@ func (s *migration) enterPhase(owner Owner, now time.Time) {
 	s.polledAt = time.Time{}
 	s.awaited = ""
 	s.warned = false
+	s.hasStarts = false
 	s.postponed.late = nil
 	s.watch.restart()
 
@@ -55,7 +59,9 @@ func (s *migration) enterPhase(owner Owner, now time.Time) {
 }
 
 // completeAdoption forgets all about earlier migrations.
-func (s *migration) completeAdoption(now time.Time) { *s = migration{adoptedAt: now} }
+func (s *migration) completeAdoption(now time.Time) {
+	*s = migration{adoptedAt: now, unstartedWarning: s.unstartedWarning, warnedAt: s.warnedAt}
+}
 
 func (s *migration) noteEvicted(now time.Time) { s.evicted.begin(now) }
 
@@ -72,13 +78,19 @@ func (s *migration) noteFailure(err error, now time.Time) {
 
 func (s *migration) noteConfigWarning(warning string, now time.Time) {
 	s.configWarning = warning
-	s.configWarnedAt = now
+	s.warnedAt = now
+}
+
+func (s *migration) noteUnstarted(warning string, now time.Time) {
+	s.unstartedWarning = warning
+	s.warnedAt = now
 }
 
 // clearOutcome keeps an operator from taking the last migration's outcome for that of a new one.
 func (s *migration) clearOutcome() {
 	s.failure = nil
 	s.configWarning = ""
+	s.unstartedWarning = ""
 }
 
 // memberWatch tracks which members of a group with the reason DirectMembers connect through the sidecars.
@@ -89,6 +101,7 @@ type memberWatch struct {
 	allRelayed period               // all members have, and the group is stable
 	someDirect period               // some member has not
 	stalled    string               // the stalled members that the adoption waits for
+	unstarted  string               // the partitions in which it waits for an offset
 	neededAt   time.Time            // when a join was last rejected until the group is adopted
 }
 
@@ -134,6 +147,7 @@ func (w *memberWatch) stopCountdown() { w.allRelayed.end() }
 func (w *memberWatch) restart() {
 	w.stopCountdown()
 	w.stalled = ""
+	w.unstarted = ""
 }
 
 func (w *memberWatch) noteStalled(names []string) { w.stalled = phrase.ShortList(names, ", ") }

@@ -3,9 +3,12 @@ package ownership
 import (
 	"bytes"
 	"encoding/binary"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // This file defines the replicated state. See docs/internals/formats.md for the layouts.
@@ -240,6 +243,45 @@ func fieldsOf(value []byte, n int) (fields []byte, ok bool) {
 		return nil, false
 	}
 	return value[2:], true
+}
+
+// offsetTable is the value of a group.RewindsRecord: the offsets to which a merge has rewound partitions without a
+// leader (leaderless.go), or the starts of an adoption (starts.go).
+type offsetTable map[group.Partition]int64
+
+func decodeOffsetTable(value []byte) offsetTable {
+	fields, _ := fieldsOf(value, 0)
+	reader := kbin.Reader{Src: fields}
+
+	table := offsetTable{}
+	for len(reader.Src) > 0 {
+		p := group.Partition{Topic: reader.String(), Index: reader.Int32()}
+		offset := reader.Int64()
+		if !reader.Ok() {
+			break
+		}
+		table[p] = offset
+	}
+	return table
+}
+
+// encode returns the value of the group's record, or nil if it needs none.
+func (t offsetTable) encode() []byte {
+	if len(t) == 0 {
+		return nil
+	}
+
+	value := newValue()
+	for _, p := range t.partitions() {
+		value = kbin.AppendString(value, p.Topic)
+		value = kbin.AppendInt32(value, p.Index)
+		value = kbin.AppendInt64(value, t[p])
+	}
+	return value
+}
+
+func (t offsetTable) partitions() []group.Partition {
+	return slices.SortedFunc(maps.Keys(t), group.Partition.Compare)
 }
 
 // A Removal identifies a member that a sidecar is removing from an upstream group. It is recorded while the LeaveGroup

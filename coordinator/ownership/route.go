@@ -157,7 +157,7 @@ func (m *Machine) routeByPhase(e *entry, r *Request, owner Owner) Decision {
 		return m.routeRelayed(r, owner)
 	case phase == Writing, phase == Vacating:
 		return m.WaitForMigration(m.now, r)
-	case phase.isMigrating() && keepsMembership && !m.evictsLater(r, phase):
+	case phase.isMigrating() && keepsMembership && !m.evictsLater(e, r, phase):
 		return Decision{Verdict: Evict}
 	case traits.Heartbeat && e.isAskingSender(r.Body):
 		return Decision{Verdict: Evict}

@@ -326,7 +326,8 @@ func (s *script) start(a *Action) {
 		if instead != nil {
 			result = &Result{Err: instead}
 		}
-		if a.Kind != Check || len(a.Topics) > 0 || result.Err != nil {
+		isHeartbeat := a.Kind == Check && len(a.Topics) == 0 && result.Err == nil
+		if isIdle := a.Kind == FindStarts && len(result.Starts) == 0; !isHeartbeat && !isIdle {
 			s.printf("> %s: %s", showScriptAction(a), showScriptResult(a, result))
 		}
 		s.machine.Finish(s.now, a, result)
@@ -515,6 +516,8 @@ func showScriptResult(a *Action, r *Result) string {
 		return "not deleted"
 	case a.Kind == Join:
 		return r.Claim.MemberID
+	case a.Kind == FindStarts:
+		return fmt.Sprint(r.Starts)
 	case a.Kind >= Check:
 		return "ok"
 	case len(g.Members) > 0 || a.Kind == Describe:

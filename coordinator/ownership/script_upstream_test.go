@@ -23,6 +23,7 @@ type scriptUpstream struct {
 	members          []string // other than the placeholder
 	offsets, pending map[group.Partition]int64
 	logStarts        map[group.Partition]int64
+	logEnds          map[group.Partition]int64 // nil in the scripts that are not about starts
 	config           map[string]*string
 
 	claim        Claim
@@ -56,6 +57,7 @@ func newScriptUpstream(s *script) *scriptUpstream {
 //	commit-txn, abort-txn            end the open transaction
 //	delete, delete-offsets orders/0… as kafka-consumer-groups.sh does
 //	log-start orders/0:5…            delete the records before these offsets
+//	log-end orders/0:5…              from now on, members consume orders, and its other logs are empty
 //	no-topic-ids                     report no topic ids from now on
 //	recreate TOPIC                   delete a topic's offsets, as Kafka does with the topic
 //	type consumer                    change the group's type
@@ -103,6 +105,9 @@ func (u *scriptUpstream) command(words []string) {
 		}
 	case "log-start":
 		scriptPut(u.logStarts, u.s.offsets(args))
+	case "log-end":
+		u.logEnds = map[group.Partition]int64{}
+		scriptPut(u.logEnds, u.s.offsets(args))
 	case "no-topic-ids":
 		u.lacksTopicIDs = true
 	case "recreate":
@@ -219,6 +224,8 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 	}
 	var code *kerr.Error
 	switch {
+	case a.Kind == FindStarts && r.Err != nil:
+		return &Result{Unstarted: a.Partitions}, 0
 	case a.Kind == WriteConfig && r.Err != nil:
 		return &Result{ConfigErr: r.Err}, 0
 	case a.Kind == Write && errors.As(r.Err, &code):
@@ -237,6 +244,11 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 	switch a.Kind {
 	case Describe:
 		r.Group = u.describe()
+		if a.WithStarts && len(u.members) > 0 {
+			u.findStarts(u.withoutOffset(), r)
+		}
+	case FindStarts:
+		u.findStarts(a.Partitions, r)
 	case Read:
 		if r.Group = u.describe(); len(r.Group.Members) == 0 && !r.Group.ExcludesClassic() {
 			u.read(a, r, !a.OnlyIfUnclaimed || r.Group.Holder == "")
@@ -268,6 +280,31 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 		u.config = a.Config
 	}
 	return r, 0
+}
+
+func (u *scriptUpstream) withoutOffset() (partitions []group.Partition) {
+	for i := range int32(scriptPartitions) {
+		p := group.Partition{Topic: "orders", Index: i}
+		if _, hasOffset := u.offsets[p]; !hasOffset {
+			partitions = append(partitions, p)
+		}
+	}
+	return partitions
+}
+
+func (u *scriptUpstream) findStarts(partitions []group.Partition, r *Result) {
+	if u.logEnds == nil {
+		return
+	}
+
+	r.Starts = map[group.Partition]int64{}
+	for _, p := range partitions {
+		if u.logEnds[p] > u.logStarts[p] {
+			r.Unstarted = append(r.Unstarted, p)
+		} else {
+			r.Starts[p] = u.logStarts[p]
+		}
+	}
 }
 
 func (u *scriptUpstream) join(a *Action) (r *Result, takes time.Duration) {

@@ -14,3 +14,13 @@ func (r *Report) checkAdoption(p *problems) {
 	add("to pause a partition or seek live, adopt the group first; all members then stop until the stalled ones " +
 		"poll or are restarted").with(r.migrate("adopt"))
 }
+
+// checkUnadopted reports an automatic adoption that waits although the group consumes.
+func (r *Report) checkUnadopted(p *problems) {
+	if r.AdoptionAwaitsOffsets != "" {
+		add := p.add("The sidecars do not adopt the group while it has no offset in "+r.AdoptionAwaitsOffsets+".",
+			"A consumer with auto.offset.reset=latest would skip the records that arrive there during the adoption.")
+		add("wait until the group has committed there; to adopt it now, which skips nothing if the consumers have " +
+			"auto.offset.reset=earliest or no record arrives there meanwhile, run").with(r.migrate("adopt"))
+	}
+}

@@ -48,6 +48,7 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	impaired = len(p) > 0
 	// The group is consuming, but needs attention.
 	r.checkBacklog(&p)
+	r.checkUnadopted(&p)
 	r.checkRefusals(&p, r.hasOutlived)
 	r.checkOverwrite(&p)
 	r.checkMirroring(&p)

@@ -22,6 +22,11 @@ func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.
 	switch a.Kind {
 	case ownership.Describe:
 		r.Group, err = m.Describe(ctx, a.Group)
+		if err == nil && a.WithStarts {
+			err = m.findUpstreamStarts(ctx, a.Group, r)
+		}
+	case ownership.FindStarts:
+		m.findStarts(ctx, a.Partitions, a.Since, r)
 	case ownership.Read:
 		if a.WithPauses {
 			err = m.readWithPauses(ctx, a, r)

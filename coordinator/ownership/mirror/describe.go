@@ -28,6 +28,7 @@ func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.U
 	g := ownership.UpstreamGroup{
 		Type:              described.Type,
 		Members:           described.Others,
+		Topics:            described.Topics,
 		Stable:            described.Stable,
 		Protocol:          described.Protocol,
 		HadMembers:        described.HadMembers,

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
@@ -460,6 +461,7 @@ func (f *fleet) requestOwner(to string, validate bool) string {
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: 32, ResourceName: "g", Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: command.HomeConfig, Value: &to}}}}
 	admin := &fleetMember{fleet: f, session: f.Session(f.LastSession)}
 	r := admin.send(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
+	synctest.Wait() // until the starts have been looked up
 	return strings.TrimSpace(fmt.Sprint(strings.TrimPrefix(errorName(r.ErrorCode), "NONE"), " ", *r.ErrorMessage))
 }
 

@@ -107,7 +107,7 @@ func (rt *Router) reportWarnings(r *queue.Request, req *kmsg.IncrementalAlterCon
 		resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
 			ResourceType: resource.ResourceType,
 			ResourceName: resource.ResourceName,
-			ErrorMessage: new(rt.loop.Machine().ConfigWarning(time.Now(), resource.ResourceName)),
+			ErrorMessage: new(rt.loop.Machine().Warnings(time.Now(), resource.ResourceName)),
 		})
 	}
 	rt.respond(r, resp)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
@@ -227,12 +228,12 @@ func (m *migration) printUndo() {
 		phrase.NewCommand(opposite).With(remote.ExecuteArgs(m.c)...).ForGroups(m.groups...))
 }
 
-// printWarnings names the groups whose last migration did not copy all of their configuration.
+// printWarnings names the groups whose migration may have skipped records, or did not copy all of their configuration.
 func (m *migration) printWarnings(ctx context.Context) {
 	warnings := m.client.MigrationWarnings(ctx, m.groups)
 	for _, id := range m.groups {
-		if warnings[id] != "" {
-			m.notify(id, fmt.Sprintf("warning: group %s: %s", phrase.Group(id), warnings[id]))
+		for warning := range strings.Lines(warnings[id]) {
+			m.warn(id, strings.TrimSpace(warning))
 		}
 	}
 }

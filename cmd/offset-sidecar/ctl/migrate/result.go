@@ -60,3 +60,7 @@ func (m *migration) notify(id, text string) {
 	g := m.result.of(id)
 	g.Warning = strings.TrimSpace(g.Warning + "\n" + text)
 }
+
+func (m *migration) warn(id, text string) {
+	m.notify(id, "warning: group "+phrase.Group(id)+": "+text)
+}

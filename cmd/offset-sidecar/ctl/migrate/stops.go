@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -21,8 +22,14 @@ func (m *migration) printWhoStops(ctx context.Context) {
 		if m.owners[id].Home == m.to {
 			continue
 		}
-		for _, line := range whoStops(m.client.OptionalReport(ctx, id)) {
+		r := m.client.OptionalReport(ctx, id)
+		for _, line := range whoStops(r) {
 			m.notify(id, line)
+		}
+
+		// After a real migration, the sidecars name these partitions themselves.
+		if unstarted := unstartedPartitions(r); unstarted != "" && !m.c.Bool("execute") {
+			m.warn(id, ownership.UnstartedWarning(unstarted))
 		}
 	}
 }
@@ -46,4 +53,16 @@ func whoStops(r *report.Report) (lines []string) {
 			phrase.ShortList(names, ", "))
 	}
 	return lines
+}
+
+// unstartedPartitions lists the partitions that have records, but in which a group with members has no offset.
+func unstartedPartitions(r *report.Report) string {
+	var names []string
+	for _, o := range r.Offsets {
+		hasRecords := o.Start != nil && o.End != nil && *o.End > *o.Start
+		if o.Offset < 0 && hasRecords && len(r.Members) > 0 {
+			names = append(names, phrase.Partition(o.Topic, o.Partition))
+		}
+	}
+	return phrase.ShortList(names, " and ")
 }

@@ -80,8 +80,8 @@ func (c *Client) Migrate(ctx context.Context, to string, ids []string, mode Mode
 	return owners, errors.Join(refusals...)
 }
 
-// MigrationWarnings returns, by group, what the last migration has not copied of its configuration. It returns none
-// after an error.
+// MigrationWarnings returns, by group, the warnings of the last migration, one on each line. It returns none after an
+// error.
 func (c *Client) MigrationWarnings(ctx context.Context, ids []string) map[string]string {
 	response, err := command.HomesRequest(command.WarningQuery, ids, true).RequestWith(ctx, c.Kafka.Raw)
 	if err != nil {
