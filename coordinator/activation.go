@@ -347,6 +347,9 @@ func (c *Coordinator) activate(term uint64) error {
 
 	c.applyEffects(now, 0, c.state.Activate(now, term))
 	c.router.Activate()
+	if len(c.config.Group.FromBrokers) > 0 {
+		go c.followBrokerLimits(c.sessions.Context())
+	}
 	lapsed := c.mirror.MayHaveLapsed(now)
 	c.updateOwnership(func(now time.Time, m *ownership.Machine) { m.Activate(now, lapsed) })
 	a.staleSequence = 0

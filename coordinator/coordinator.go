@@ -103,6 +103,8 @@ type Coordinator struct {
 	lagResults lag.Results           // published by the lag poller
 	groupAdded chan struct{}         // closed to wake that poller; belongs to the event loop
 
+	brokerLimits map[string]int32 // nil until the brokers have responded; belongs to the event loop
+
 	unanswered       unansweredRequests
 	inputs           chan *Request
 	barrierDone      chan barrierResult

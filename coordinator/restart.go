@@ -61,6 +61,7 @@ func (c *Coordinator) failOnPanic(r *Request) func(error) {
 // resetState replaces the state with an empty one.
 func (c *Coordinator) resetState() {
 	s := group.NewState(c.config.Group)
+	s.UseBrokerLimits(c.brokerLimits)
 	c.state = s
 	c.ownership = ownership.New(c.ownershipConfig, s)
 	if snapshots, ok := c.topics.(group.Snapshots); ok {

@@ -47,7 +47,9 @@ type recordTables [keyReleases - keyOwner + 1]map[string][]byte
 
 // State holds all groups and their offsets. It is not safe for concurrent use.
 type State struct {
-	cfg               Config
+	configured        Config
+	cfg               Config   // that, with the brokers' limits
+	assumedLimits     []string // those of them that the brokers do not reveal
 	groups            map[string]*group
 	sessions          sessionTable
 	groupsWithRecords map[string]bool // groups that have type-specific records, unlike the many simple groups
@@ -86,6 +88,7 @@ type State struct {
 // NewState returns an empty, inactive State.
 func NewState(cfg Config) *State {
 	s := &State{
+		configured:        cfg,
 		cfg:               cfg,
 		groups:            map[string]*group{},
 		groupsWithRecords: map[string]bool{},

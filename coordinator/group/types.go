@@ -105,6 +105,8 @@ type Config struct {
 	OffsetsRetentionCheck time.Duration // offsets.retention.check.interval.ms, 600 s
 	MaxSessions           int           // session records kept, 65,536
 	Consumer              ConsumerConfig
+	// FromBrokers names the [BrokerLimits] that the operator has not set. See [State.UseBrokerLimits].
+	FromBrokers []string
 	// Catalog provides the topics for KIP-848 groups. If it is nil, they are assigned no partitions.
 	Catalog Catalog
 	// LocalOffsetsTopic is set if the sidecars serve their own log as OffsetsTopic. Offsets in that topic are then

@@ -109,6 +109,9 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 
 	delete(m.failing, e)
 	m.noteClaim(e, &r.Group)
+	if m.failAdoptionIfExcessive(e, m.excessOf(e, r)) {
+		return
+	}
 
 	isEmpty := m.reviewAdoption(e, owner, &r.Group)
 	if !isEmpty {

@@ -88,7 +88,7 @@ func (m *Machine) mayAdoptEmpty(e *entry, owner Owner) bool {
 // routeRelayedJoin has the group described before a join is relayed, if that could adopt it.
 func (m *Machine) routeRelayedJoin(r *Request, owner Owner) Decision {
 	e := m.entryOf(r.Group)
-	if !m.mayAdoptEmpty(e, owner) {
+	if !m.mayAdoptEmpty(e, owner) || m.state.ExcessOf(group.NeedsOf(r.Body)) != nil {
 		return Decision{Verdict: Relay}
 	}
 
@@ -163,7 +163,8 @@ func (m *Machine) watchMembers(e *entry, a *Action, r *Result) {
 	}
 
 	m.noteUnstartedPartitions(e, r.Unstarted)
-	if watch.hasSilentMember() || watch.stalled != "" || watch.unstarted != "" {
+	m.noteExcess(e, m.excessOf(e, r))
+	if watch.hasSilentMember() || watch.stalled != "" || watch.unstarted != "" || watch.excess != nil {
 		return
 	}
 

@@ -32,6 +32,8 @@ type Conflict struct {
 	AdoptionAwaits string `json:"adoption_awaits,omitempty"` // the stalled members that its adoption waits for
 	// The partitions that have records but no offset, for which its adoption waits.
 	AdoptionAwaitsOffsets string `json:"adoption_awaits_offsets,omitempty"`
+	OverLimit             string `json:"over_limit,omitempty"`      // why the sidecars' limits rule its adoption out
+	OverLimitHint         string `json:"over_limit_hint,omitempty"` // the fix
 
 	Deleting       bool   `json:"deleting,omitempty"`        // it is deleted, but not yet upstream
 	MigrationError string `json:"migration_error,omitempty"` // why its last migration failed, if that was recent
@@ -55,6 +57,11 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	}
 	if e.migration.failure != nil && now.Sub(e.migration.failedAt) < DeniedFor {
 		c.MigrationError = e.migration.failure.Error()
+	}
+
+	if excess := cmp.Or(m.relayedExcess(e), e.migration.watch.excess); excess != nil {
+		c.OverLimit = excess.Cause
+		c.OverLimitHint = excess.Hint
 	}
 
 	m.explainClaim(&c, e)

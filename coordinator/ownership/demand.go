@@ -47,6 +47,8 @@ type demand struct {
 	topics   []string   // that the request with this intent names
 	topicIDs [][16]byte // likewise, if their names are unknown
 
+	needs group.Needs // of the request with this intent
+
 	consumerAt time.Time // when a running consumer's request last had to wait for an import
 
 	timedOut   timedOutFetches
@@ -70,6 +72,7 @@ func (d *demand) askForTopics(req kmsg.Request, topics group.Topics) {
 	}
 
 	d.intent = max(wanted, toFetch)
+	d.needs = group.NeedsOf(req)
 	d.topics = group.TopicsOf(req, topics)
 	d.topicIDs = group.UnnamedTopics(req, topics)
 }

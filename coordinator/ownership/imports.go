@@ -315,6 +315,10 @@ func (m *Machine) foundVacant(e *entry, owner Owner, a *Action, r *Result) bool 
 		return true
 	}
 
+	if wanted.joins() && m.relayIfExcessive(e, r) {
+		return true
+	}
+
 	// A request that will be relayed is no reason for an import, and for the claim that follows it.
 	if m.servesUpstream(e.id, wanted, r.Group.Type) && !owner.Transactional() {
 		isNeededAnyway := m.state.Info(e.id).Exists && m.needsOffsets(e, owner, record)

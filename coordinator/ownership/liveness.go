@@ -3,7 +3,6 @@ package ownership
 import (
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -31,11 +30,8 @@ func (m *Machine) haveAllLeft(id string) bool {
 
 // isFromRunningConsumer reports whether a request comes from a member, or is a commit in a group that never had one.
 func (m *Machine) isFromRunningConsumer(r *Request) bool {
-	commit, isCommit := r.Body.(*kmsg.OffsetCommitRequest)
-	if !isCommit {
-		return m.state.HasMember(r.Group, api.MemberOf(r.Body))
-	}
-	return m.state.HasMember(r.Group, commit.MemberID) || !m.state.Info(r.Group).HadMembers
+	isCommit := r.Body.Key() == int16(kmsg.OffsetCommit)
+	return m.state.HasMember(r.Group, senderOf(r.Body)) || (isCommit && !m.state.Info(r.Group).HadMembers)
 }
 
 // hasLiveConsumer reports whether a stale group has a consumer that has recently sent a request.

@@ -85,10 +85,13 @@ func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error)
 	if err := m.whyNoMigration(id, phase); err != nil {
 		return 0, err
 	}
-	if toSidecars {
-		return planAdoption(phase)
+	if !toSidecars {
+		return m.planHandover(id, phase)
 	}
-	return m.planHandover(id, phase)
+	if excess := m.relayedExcess(m.entries[id]); excess != nil && phase == Upstream {
+		return 0, &excess.Problem
+	}
+	return planAdoption(phase)
 }
 
 // whyNoMigration returns what keeps a group from migrating in either direction, or nil.
@@ -352,6 +355,9 @@ func (m *Machine) finishDescribe(e *entry, a *Action, r *Result) {
 		// The members could not leave during the outage, so they are not reported as slow for it.
 		if followsOutage {
 			e.migration.since = m.now
+		}
+		if m.failAdoptionIfExcessive(e, m.excessOf(e, r)) {
+			return
 		}
 		if a.WithStarts && !m.recordStarts(e, r) {
 			return

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -22,6 +23,7 @@ type migration struct {
 
 	postponed postponement // postponed.go
 	watch     memberWatch
+	excessive excessiveMember // limits.go
 
 	// The outcome of the last migration.
 	failure          error // why it was cancelled
@@ -36,6 +38,7 @@ type migration struct {
 func (s *migration) keepUntil() time.Time {
 	until := later(s.failedAt, s.warnedAt).Add(DeniedFor)
 	until = later(until, s.watch.relayedAt.Add(ClaimSession))
+	until = later(until, s.excessive.keepUntil())
 	return later(until, s.watch.upstreamAt.Add(AdoptAfter))
 }
 
@@ -102,6 +105,7 @@ type memberWatch struct {
 	someDirect period               // some member has not
 	stalled    string               // the stalled members that the adoption waits for
 	unstarted  string               // the partitions in which it waits for an offset
+	excess     *group.Excess        // the limit that keeps it from starting
 	neededAt   time.Time            // when a join was last rejected until the group is adopted
 }
 
@@ -148,6 +152,7 @@ func (w *memberWatch) restart() {
 	w.stopCountdown()
 	w.stalled = ""
 	w.unstarted = ""
+	w.excess = nil
 }
 
 func (w *memberWatch) noteStalled(names []string) { w.stalled = phrase.ShortList(names, ", ") }

@@ -107,7 +107,7 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	m.now = now
 	e := m.checkClaim(r.Group)
 	m.noteLateMember(e, r.Body)
-	owner := m.Owner(r.Group)
+	owner := m.checkRejoin(r, m.Owner(r.Group))
 
 	if r.ClientID == api.StoredOffsetsClientID && r.Body.Key() == int16(kmsg.OffsetFetch) {
 		return routeStoredOffsets(owner)

@@ -149,6 +149,9 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 			m.forgetGroup(r.Group)
 		}
 	case code == 0:
+		if owner.Phase.IsUpstream() {
+			m.noteAccepted(r, resp)
+		}
 		m.relaySucceeded(r, owner)
 	}
 	return Decision{Verdict: Serve}

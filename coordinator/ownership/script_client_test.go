@@ -48,6 +48,7 @@ func (s *script) send(line string, silent bool) {
 // request builds one of:
 //
 //	join [TOPIC…]                  JoinGroup, by default for orders; SyncGroup follows silently
+//	join-4s, commit-6k …           like join and commit, beyond the default limits on sessions and metadata
 //	join-848                       the first ConsumerGroupHeartbeat
 //	heartbeat, leave
 //	commit orders/0:5…             OffsetCommit
@@ -68,6 +69,14 @@ func (c *scriptClient) request(s *script, verb string, args []string) kmsg.Reque
 			SessionTimeoutMillis: int32(scriptSession.Milliseconds()), RebalanceTimeoutMillis: 1000,
 			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: metadata}},
 		}
+	case "join-4s":
+		req := c.request(s, "join", args).(*kmsg.JoinGroupRequest)
+		req.SessionTimeoutMillis = 4000
+		return req
+	case "commit-6k":
+		req := c.request(s, "commit", args).(*kmsg.OffsetCommitRequest)
+		req.Topics[0].Partitions[0].Metadata = new(strings.Repeat("x", 6000))
+		return req
 	case "join-848":
 		return &kmsg.ConsumerGroupHeartbeatRequest{
 			Version: 1, Group: scriptGroup, MemberID: c.name, RebalanceTimeoutMillis: 1000,

@@ -32,6 +32,7 @@ import (
 //	release-all                  stop the last sidecar cleanly
 //	handover, adopt              start a migration
 //	configure NAME=VALUE         set the group's local configuration
+//	reveal-limits                let the sidecars read the brokers' limits, which allow everything
 //	state                        print the group in both coordinators
 //
 // The argument "quiet" hides the output of a directive. Each line of output starts with the time. "+" marks a record,
@@ -126,7 +127,9 @@ func newScript(t *testing.T, mode Mode) *script {
 func (s *script) activate(lapsed bool) {
 	cfg := group.DefaultConfig()
 	cfg.InitialRebalanceDelay, cfg.MaxSessionTimeout = 0, scriptSession
+	cfg.FromBrokers = []string{"group.min.session.timeout.ms", "offset.metadata.max.bytes"}
 	s.state, s.waiting, s.inFlight = group.NewState(cfg), nil, nil
+	s.state.UseBrokerLimits(map[string]int32{})
 	for _, r := range s.records {
 		s.state.Apply(r)
 	}
@@ -199,6 +202,8 @@ func (s *script) directive(d *datadriven.TestData) {
 	case "configure":
 		values := map[string]string{d.CmdArgs[0].Key: d.CmdArgs[0].Vals[0]}
 		s.apply(s.state.Edit(s.now, func(e group.Editor) { e.Configure(scriptGroup, values) }))
+	case "reveal-limits":
+		s.state.UseBrokerLimits(map[string]int32{"group.min.session.timeout.ms": 1, "offset.metadata.max.bytes": 9000})
 	case "state":
 		s.printState()
 	default:

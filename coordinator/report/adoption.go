@@ -15,8 +15,13 @@ func (r *Report) checkAdoption(p *problems) {
 		"poll or are restarted").with(r.migrate("adopt"))
 }
 
-// checkUnadopted reports an automatic adoption that waits although the group consumes.
+// checkUnadopted reports why a group that consumes is not adopted.
 func (r *Report) checkUnadopted(p *problems) {
+	if r.OverLimit != "" {
+		p.add("The group cannot be adopted, because "+r.OverLimit+".")("%s", r.OverLimitHint)
+		return
+	}
+
 	if r.AdoptionAwaitsOffsets != "" {
 		add := p.add("The sidecars do not adopt the group while it has no offset in "+r.AdoptionAwaitsOffsets+".",
 			"A consumer with auto.offset.reset=latest would skip the records that arrive there during the adoption.")

@@ -90,6 +90,7 @@ func (s *Sidecar) openCore(cluster *replicate.ClusterConfig) (c *core, err error
 	config.AddPods = s.addPods
 	config.Memory = s.config.Memory
 	config.Group.Catalog = s.topicUpstream
+	config.Group.FromBrokers = s.config.LimitsFromBrokers()
 	config.Group.Revision = s.revisionOf
 	config.PodOf = c.node.PodOf
 	c.coordinator = coordinator.New(config, c.node, s.topicUpstream, s.logger, s.metrics)

@@ -55,3 +55,13 @@ func (config *Config) validateConsumer() error {
 	}
 	return nil
 }
+
+// LimitsFromBrokers returns [group.Config.FromBrokers]. The broker inside 'dev' has no limits of its own.
+func (config *Config) LimitsFromBrokers() (names []string) {
+	for _, limit := range group.BrokerLimits {
+		if !config.IsSet(limit.Flag) && !config.Mirror.EmbeddedBroker {
+			names = append(names, limit.Name)
+		}
+	}
+	return names
+}

@@ -293,33 +293,33 @@ var All = []Setting{
 			return ParseDuration(&c.Coordinator.Group.InitialRebalanceDelay, v, 0, time.Hour)
 		}},
 	{Name: "group-min-session-timeout", Default: "6s", Arg: "TIME",
-		Usage: "minimum session.timeout.ms that a member may request",
+		Usage: "minimum session.timeout.ms that a member may request" + fromBrokers,
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Coordinator.Group.MinSessionTimeout, v, time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-max-session-timeout", Default: "30m", Arg: "TIME",
-		Usage: "maximum session.timeout.ms that a member may request",
+		Usage: "maximum session.timeout.ms that a member may request" + fromBrokers,
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Coordinator.Group.MaxSessionTimeout, v, time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-max-size", Default: "2147483647", Arg: "N",
-		Usage: "maximum number of members in a group",
+		Usage: "maximum number of members in a group" + fromBrokers,
 		set:   func(c *Config, v string) error { return parseInt(&c.Coordinator.Group.MaxSize, v, 1, math.MaxInt32) }},
 	{Name: "group-protocols", Default: "classic,consumer", Arg: "classic[,consumer]",
 		Usage: "group protocols offered to clients; consumer is that of KIP-848",
 		set:   func(c *Config, v string) error { return parseGroupProtocols(&c.Proxy.ConsumerProtocol, v) }},
 	{Name: "group-consumer-session-timeout", Default: "45s", Arg: "TIME",
-		Usage: "session timeout of KIP-848 members (group.protocol=consumer)",
+		Usage: "session timeout of KIP-848 members (group.protocol=consumer)" + fromBrokers,
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Coordinator.Group.Consumer.SessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-min-session-timeout", Default: "45s", Arg: "TIME",
-		Usage: "minimum consumer.session.timeout.ms that a group may set",
+		Usage: "minimum consumer.session.timeout.ms that a group may set" + fromBrokers,
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Coordinator.Group.Consumer.MinSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-max-session-timeout", Default: "1m", Arg: "TIME",
-		Usage: "maximum consumer.session.timeout.ms that a group may set",
+		Usage: "maximum consumer.session.timeout.ms that a group may set" + fromBrokers,
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Coordinator.Group.Consumer.MaxSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
@@ -331,19 +331,19 @@ var All = []Setting{
 			return ParseDuration(&c.Coordinator.Group.Consumer.HeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-min-heartbeat-interval", Default: "500ms", Arg: "TIME",
-		Usage: "minimum consumer.heartbeat.interval.ms that a group may set",
+		Usage: "minimum consumer.heartbeat.interval.ms that a group may set" + fromBrokers + " and lower",
 		set: func(c *Config, v string) error {
 			consumer := &c.Coordinator.Group.Consumer
 			return ParseDuration(&consumer.MinHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-max-heartbeat-interval", Default: "15s", Arg: "TIME",
-		Usage: "maximum consumer.heartbeat.interval.ms that a group may set",
+		Usage: "maximum consumer.heartbeat.interval.ms that a group may set" + fromBrokers,
 		set: func(c *Config, v string) error {
 			consumer := &c.Coordinator.Group.Consumer
 			return ParseDuration(&consumer.MaxHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-max-size", Default: "2147483647", Arg: "N",
-		Usage: "maximum number of members in a KIP-848 group",
+		Usage: "maximum number of members in a KIP-848 group" + fromBrokers,
 		set: func(c *Config, v string) error {
 			return parseInt(&c.Coordinator.Group.Consumer.MaxSize, v, 1, math.MaxInt32)
 		}},
@@ -360,12 +360,12 @@ var All = []Setting{
 			return OneOf(v, "bidirectional", "upgrade", "downgrade", "disabled")
 		}},
 	{Name: "offset-metadata-max-bytes", Default: "4096", Arg: "N",
-		Usage: "maximum size of a committed offset's metadata",
+		Usage: "maximum size of a committed offset's metadata" + fromBrokers,
 		set: func(c *Config, v string) error {
 			return parseInt(&c.Coordinator.Group.OffsetMetadataMaxSize, v, 0, 32767)
 		}},
 	{Name: "offsets-retention", Default: "7d", Arg: "TIME",
-		Usage: "how long to retain the offsets of an empty group",
+		Usage: "how long to retain the offsets of an empty group" + fromBrokers + " and longer",
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Coordinator.Group.OffsetsRetention, v, time.Second, 100*365*24*time.Hour)
 		}},
@@ -386,3 +386,6 @@ var All = []Setting{
 		Usage: "minimum level to log",
 		set:   func(c *Config, v string) error { c.Log.Level = v; return OneOf(v, "debug", "info", "warn", "error") }},
 }
+
+// fromBrokers ends the usage of the settings in group.BrokerLimits.
+const fromBrokers = "; if unset, the brokers' value where it is readable"

@@ -298,6 +298,8 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 	case len(s.Members) > 0 && s.relayDenied && mode >= ownership.MirrorOffsets:
 		return false, fmt.Sprintf("no: the sidecars need permission %s before they can relay the requests of its %s",
 			strings.Join(s.MissingACLs, " and "), members)
+	case len(s.Members) > 0 && s.refusal != nil && mode >= ownership.MirrorOffsets:
+		return false, "no: " + s.refusal.Error()
 	case len(s.Members) > 0 && mode == ownership.Passthrough,
 		len(s.Members) > 0 && mode == ownership.MirrorOffsets && s.Protocol == group.ConsumerType:
 		protocol := ""

@@ -78,7 +78,11 @@ func describeGroup(
 	r.AddUncommittedPartitions()
 
 	if server.Kind != sidecars.Broker {
-		owners, _ := client.Owners(ctx, id)
+		owners, err := client.Owners(ctx, id)
+		if sidecars.IsRefusal(err) {
+			// A group that exceeds a limit can only be asked about in the other direction.
+			owners, _ = client.Migrate(ctx, sidecars.OwnerUpstream, []string{id}, sidecars.ValidateOnly)
+		}
 		r.Home = sidecars.OwnerSidecars
 
 		// The query is refused for a group that cannot migrate.
