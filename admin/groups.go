@@ -241,7 +241,11 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 		phrase.Fprintf(w, "type        %s\n", describeConsumerType(r.Members))
 	}
 	if r.Released && r.Home == ownership.Local.String() {
-		phrase.Fprintf(w, "released    the offsets below may have changed upstream; the next join or commit imports them\n")
+		source := "are the upstream cluster's"
+		if r.UpstreamError != "" {
+			source = "may have changed upstream"
+		}
+		phrase.Fprintf(w, "released    the offsets below %s; the next join or commit imports them\n", source)
 	}
 	if r.UpstreamError != "" {
 		phrase.Fprintf(w, "upstream    %s\n", r.UpstreamError)

@@ -72,7 +72,7 @@ func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 func TestReleasedGroupWarnsAboutItsOffsets(t *testing.T) {
 	for _, released := range []bool{false, true} {
 		var text strings.Builder
-		err := admin.WriteGroup(&text, &report.Report{Known: true, Home: "here", Released: released})
+		err := admin.WriteGroup(&text, &report.Report{Known: true, Home: "here", Released: released, UpstreamError: "timeout"})
 		if err != nil || strings.Contains(text.String(), "may have changed upstream") != released {
 			t.Errorf("released %v: %v\n%s", released, err, &text)
 		}

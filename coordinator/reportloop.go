@@ -23,6 +23,7 @@ type reportLoop struct{ c *Coordinator }
 func (l reportLoop) ReadState(f func(*group.State)) bool { return l.c.readState(f) }
 func (l reportLoop) Owner(id string) ownership.Phase     { return l.c.groupOwner(id) }
 func (l reportLoop) OwnerReason(id string) string        { return l.c.ownerReason(id) }
+func (l reportLoop) MayRunUpstream(id string) bool       { return l.c.ownership.MayRunUpstream(id) }
 func (l reportLoop) Topics() group.Topics                { return l.c.topics }
 
 func (l reportLoop) Conflict(id string) ownership.Conflict {
@@ -42,7 +43,9 @@ func (l reportLoop) RefreshTopics(ctx context.Context, names []string) error {
 func (c *Coordinator) serveReport(r *Request) {
 	req := r.Body.(*kmsg.DescribeConfigsRequest)
 	activeCtx := c.sessions.Context()
+	term := c.activation.term
 	var one *report.Report
+	var mayRunUpstream bool
 	var all *report.List
 	var owner ownership.Owner
 	events := c.state.Lookup(group.EventsRecord, req.Resources[0].ResourceName) // decoded off the loop
@@ -54,6 +57,7 @@ func (c *Coordinator) serveReport(r *Request) {
 		all = c.newReportList()
 	default:
 		one = c.newReport(resource.ResourceName)
+		mayRunUpstream = c.ownership.MayRunUpstream(resource.ResourceName)
 	}
 	go func() { // the rest is too slow for the event loop
 		defer panics.Recover(c.failOnPanic(r))
@@ -62,11 +66,16 @@ func (c *Coordinator) serveReport(r *Request) {
 		resource := &req.Resources[0]
 		switch {
 		case one != nil:
+			ctx, cancel := context.WithTimeout(activeCtx, report.UpstreamTimeout)
+			defer cancel()
+			if mayRunUpstream {
+				one = c.askAboutReleased(ctx, term, one)
+			}
 			one.Events = group.DecodeEvents(events)
-			one.Complete(activeCtx, c.upstream, reportLoop{c}, c.lagResults.Latest())
+			one.Complete(ctx, c.upstream, reportLoop{c}, c.lagResults.Latest())
 			value = one
 		case all != nil:
-			if !c.fillReportList(activeCtx, all) { // the activation has ended
+			if !c.fillReportList(activeCtx, term, all) { // the activation has ended
 				r.Done(nil, ErrInactive)
 				return
 			}
@@ -113,6 +122,23 @@ func (c *Coordinator) newReport(id string) *report.Report {
 	return r
 }
 
+// askAboutReleased returns the report on a released group after Kafka has been asked about it. It must not run on the
+// event loop.
+func (c *Coordinator) askAboutReleased(ctx context.Context, term uint64, r *report.Report) *report.Report {
+	hasChanged, err := c.mirror.AskAboutReleased(ctx, term, []string{r.Group})
+	if err != nil {
+		r.UpstreamError = err.Error()
+	}
+	if hasChanged {
+		c.onLoop(func() {
+			if c.activation != nil {
+				r = c.newReport(r.Group)
+			}
+		})
+	}
+	return r
+}
+
 // ownerReason returns why the upstream cluster owns a group (see report.OwnerReason).
 func (c *Coordinator) ownerReason(id string) string {
 	return report.OwnerReason(c.ownership.Owner(id), ownership.StoredOwner(c.state, id))
@@ -125,8 +151,16 @@ func (c *Coordinator) newReportList() *report.List {
 }
 
 // fillReportList adds the groups to all and reports whether it finished. It must not run on the event loop.
-func (c *Coordinator) fillReportList(ctx context.Context, all *report.List) bool {
-	if !all.Fill(ctx, reportLoop{c}, &c.rebalances, &c.refusals, c.lagResults.Latest().Groups) {
+func (c *Coordinator) fillReportList(ctx context.Context, term uint64, all *report.List) bool {
+	fill := func() bool {
+		return all.Fill(ctx, reportLoop{c}, &c.rebalances, &c.refusals, c.lagResults.Latest().Groups)
+	}
+	if !fill() {
+		return false
+	}
+
+	// After an error, the list shows the released groups as the sidecars last knew them.
+	if hasChanged, _ := c.mirror.AskAboutReleased(ctx, term, all.Released()); hasChanged && !fill() {
 		return false
 	}
 	all.Upstream = c.OffsetsUpstream()

@@ -159,7 +159,7 @@ func TestReadingAllGroupsEndsWithActivation(t *testing.T) {
 func TestReportListsFirstGroupsByName(t *testing.T) {
 	withManyGroups(t, 2*lag.MaxReportedGroups+5000, func(c *Coordinator, h *manualLog, ids []string) {
 		all := &report.List{}
-		if !c.fillReportList(t.Context(), all) {
+		if !c.fillReportList(t.Context(), 1, all) {
 			h.T.Fatal("it did not come to the end")
 		}
 		if len(all.Groups) != lag.MaxReportedGroups || all.More != len(ids)-lag.MaxReportedGroups || all.Groups[lag.MaxReportedGroups-1].Group != ids[lag.MaxReportedGroups-1] {

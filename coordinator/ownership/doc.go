@@ -15,7 +15,7 @@
 // Everything else follows from the five rules in docs/concepts.md:
 //
 //	1  one owner at a time            migration.go, handover.go, adoption*.go, direct.go, postponed.go, others.go,
-//	                                  starts.go, limits.go
+//	                                  starts.go, limits.go, released.go
 //	2  read before serving            route_import.go, imports.go, pending.go, denial.go, refusal.go, obstacle.go
 //	3  claim, write and remember      claim.go, sync.go, write.go, deletion.go, rewinds.go, pauses.go, idle.go, shutdown.go
 //	4  compare with the base          merge_rules.go, merge.go, merge_lower.go, comparison.go, memberless.go,

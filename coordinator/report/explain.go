@@ -142,7 +142,9 @@ func (r *Report) stateSummary(healthy bool) []string {
 		return []string{"The group has no members or offsets in the sidecars."}
 	case !r.Known:
 		return []string{"There is no such group in the sidecars: they have no record of a member or a commit."}
-	case r.State != "Stable" && r.Released && r.committedCount() > 0:
+	case r.ChangedUpstream:
+		return append(r.emptySummary(), "Its offsets have been changed or deleted upstream since the sidecars released it.")
+	case r.State != "Stable" && r.Released && r.UpstreamError != "" && r.committedCount() > 0:
 		return append(r.emptySummary(),
 			"The sidecars have released the group, so those offsets may have been changed or deleted upstream since.",
 			"They are imported again when a consumer starts.")

@@ -138,7 +138,8 @@ func TestGroupExplanations(t *testing.T) {
 			"no members for 5 minutes, since c at 10.0.0.1 (probably exceeded max.poll.interval.ms of 5m0s) left. It still has committed offsets for 1 partition",
 			"c at 10.0.0.1 exceeded its max.poll.interval.ms", "rejoin the group on their next poll: if they do not, check their logs to find where they hang",
 		}},
-		"the group was released": {func(r *Report, now time.Time) {
+		"the group was released, and Kafka does not respond": {func(r *Report, now time.Time) {
+			r.UpstreamError = "timeout"
 			r.State, r.Members, r.Offsets, r.Released = "Empty", nil, waiting(now), true
 		}, []string{"those offsets may have been changed or deleted upstream since"}},
 		"the only member was killed": {func(r *Report, now time.Time) {

@@ -55,7 +55,8 @@ type GroupSummary struct {
 	// At a broker, the sidecar cluster that has claimed the group.
 	SidecarCluster string `json:"sidecar_cluster,omitempty"`
 
-	pauses group.Pauses
+	pauses     group.Pauses
+	isReleased bool
 }
 
 // NotKnown is how the commands and the dashboard show an empty status.
@@ -96,6 +97,7 @@ type Loop interface {
 	// Owner returns a group's owner. It may only be called on the event loop.
 	Owner(id string) ownership.Phase
 	OwnerReason(id string) string
+	MayRunUpstream(id string) bool
 	Conflict(id string) ownership.Conflict
 	Topics() group.Topics
 }
@@ -125,6 +127,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 			return
 		}
 		entry := GroupSummary{Summary: sum, Home: loop.Owner(id).String(), Reason: loop.OwnerReason(id)}
+		entry.isReleased = loop.MayRunUpstream(id)
 		entry.Unmirrored = whyUnmirrored(loop.Conflict(id))
 		if s.Lookup(group.ControlRecord, id) != nil {
 			overview, _ := s.Overview(id, loop.Topics())
@@ -155,6 +158,16 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 	all.addScan(scanned, time.Now())
 	explainRebalances(all.Rebalances)
 	return true
+}
+
+// Released returns the listed groups that may run upstream without the sidecars' knowledge.
+func (all *List) Released() (ids []string) {
+	for i := range all.Groups {
+		if all.Groups[i].isReleased {
+			ids = append(ids, all.Groups[i].Group)
+		}
+	}
+	return ids
 }
 
 // addScan adds the results of the last scan, which may be nil.

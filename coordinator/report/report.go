@@ -46,8 +46,10 @@ type Report struct {
 	ownership.Conflict
 	// DiskFull is set if the active sidecar rejects the group's writes for lack of space.
 	DiskFull bool `json:"disk_full,omitempty"`
-	// Released is set if the sidecars have released the group, so that its offsets may be older than the upstream's.
+	// Released is set if the sidecars have released the group. Its offsets are then the upstream's, if that responds.
 	Released bool `json:"released,omitempty"`
+	// ChangedUpstream is set if those have changed since the release.
+	ChangedUpstream bool `json:"changed_upstream,omitempty"`
 
 	// MissingTopics are the group's committed or subscribed topics that do not exist upstream or are hidden by ACLs.
 	MissingTopics []string `json:"missing_topics,omitempty"`
@@ -130,15 +132,22 @@ type Topics interface {
 // poller. upstream is nil if the upstream cluster can own no group.
 func (r *Report) Complete(ctx context.Context, upstream api.Upstream, topics Topics, scan *lag.Snapshot) {
 	r.Decode()
-	ctx, cancel := context.WithTimeout(ctx, upstreamReportTimeout)
+	ctx, cancel := context.WithTimeout(ctx, UpstreamTimeout)
 	defer cancel()
 	if upstream != nil && (r.describesUpstream() || len(r.PendingPartitions) > 0 || r.Reason == ReasonTransactions) {
 		r.addUpstreamDetails(ctx, upstream)
 	}
+	if upstream != nil && r.Released && r.isLocal() && r.UpstreamError == "" {
+		r.ChangedUpstream = r.addReleasedOffsets(ctx, upstream)
+	}
 	r.dropChangelogOffsets()
 	r.addMissingSubscriptions(ctx, topics)
 	r.addMissing(scan.MissingTopics)
-	r.addScan(scan)
+
+	// The scan has the local offsets.
+	if !r.ChangedUpstream {
+		r.addScan(scan)
+	}
 }
 
 // addScan adds the results of the last scan, if it included the group.

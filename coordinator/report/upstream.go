@@ -19,8 +19,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// upstreamReportTimeout limits all upstream requests for one report. Clients wait 5s for the report.
-const upstreamReportTimeout = 3 * time.Second
+// UpstreamTimeout limits all upstream requests for one report. Clients wait 5s for the report.
+const UpstreamTimeout = 3 * time.Second
 
 // addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that may
 // have pending offsets there. Failures are noted in the report.
@@ -47,6 +47,48 @@ func (r *Report) addUpstreamDetails(ctx context.Context, upstream api.Upstream) 
 	} else if err != nil {
 		r.UpstreamError = err.Error()
 	}
+}
+
+// addReleasedOffsets replaces the offsets of a released group by Kafka's, from which it would continue. It reports whether
+// they differ.
+func (r *Report) addReleasedOffsets(ctx context.Context, upstream api.Upstream) (differ bool) {
+	atKafka := &Report{}
+	atKafka.Group = r.Group
+	if err := atKafka.fetchCommitted(ctx, upstream); err != nil {
+		r.UpstreamError = err.Error()
+		return false
+	}
+
+	var offsets []group.OffsetDescription
+	local := map[partitionKey]group.OffsetDescription{}
+	for _, o := range r.Offsets {
+		// The sidecars serve that topic themselves.
+		if o.Topic == group.OffsetsTopic {
+			offsets = append(offsets, o)
+		} else if o.Offset != -1 {
+			local[partitionKey{o.Topic, o.Partition}] = o
+		}
+	}
+
+	for _, o := range atKafka.Offsets {
+		key := partitionKey{o.Topic, o.Partition}
+		switch known, isKnown := local[key]; {
+		case o.Offset == -1, o.Topic == group.OffsetsTopic:
+			continue
+		case isKnown && known.Offset == o.Offset:
+			o = known
+		default:
+			differ = true
+		}
+		offsets = append(offsets, o)
+		delete(local, key)
+	}
+
+	differ = differ || len(local) > 0
+	if differ {
+		r.Offsets = append(r.Offsets[:0], offsets...)
+	}
+	return differ
 }
 
 // describeUpstream replaces the local description of the group, which predates its migration, with the upstream's.

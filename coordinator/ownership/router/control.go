@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -27,6 +28,21 @@ var (
 // control serves a command.ControlRequest. It runs the command, if there is one, and responds with a description of the
 // group.
 func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
+	cmd, err := parseCommand(req)
+	if cmd == nil || cmd.Action.IsRecordOnly() || cmd.Action == group.ResumeAction {
+		rt.serveControl(r, req, cmd, err)
+		return
+	}
+
+	rt.askAboutReleased(r, []string{req.Resources[0].ResourceName}, func(err error) {
+		rt.serveControl(r, req, cmd, err)
+	})
+}
+
+// serveControl is the rest of control. cmd may be nil. err, if set, is why it cannot run.
+func (rt *Router) serveControl(
+	r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest, cmd *group.Command, err error,
+) {
 	now := time.Now()
 	id := req.Resources[0].ResourceName
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
@@ -35,8 +51,7 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 	}
 	reply := group.Reply{Response: resp, ReadBarrier: true}
 
-	cmd, err := parseCommand(req)
-	if cmd != nil {
+	if cmd != nil && err == nil {
 		err = rt.runCommand(now, &r.Client, req, cmd)
 
 		// A command is acknowledged only once every in-sync replica has it.
@@ -108,7 +123,7 @@ func controlErrorCode(err error) int16 {
 	switch {
 	case errors.Is(err, errUnusedGroup):
 		return kerr.GroupIDNotFound.Code
-	case errors.Is(err, errImporting):
+	case errors.Is(err, errImporting), errors.Is(err, mirror.ErrNoResponse):
 		return kerr.CoordinatorNotAvailable.Code
 	default:
 		return kerr.InvalidRequest.Code
@@ -172,6 +187,7 @@ func parseCommand(req *kmsg.IncrementalAlterConfigsRequest) (cmd *group.Command,
 func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) error {
 	owner := rt.loop.Machine().Owner(id)
 	exists := rt.state().Info(id).Exists
+	readers := rt.loop.Machine().OtherReaders(id)
 	switch {
 	case cmd.Action.IsRecordOnly():
 		// The change has been made.
@@ -179,12 +195,19 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) err
 	case cmd.Action == group.ResumeAction && exists:
 		// Nothing may keep an operator from lifting a pause.
 		return nil
+	case owner == ownership.Owner{Phase: ownership.Upstream, Reason: ownership.DirectMembers}:
+		return fmt.Errorf("the upstream cluster owns the group, because consumers have joined it directly; "+
+			"stop them instead, or connect them all to sidecars and run %s first",
+			phrase.NewCommand("adopt").ForGroups(id).Inline())
 	case owner.Phase != ownership.Local:
 		return fmt.Errorf("the upstream cluster owns the group, or it is migrating; "+
 			"stop its consumers instead, or run %s first", phrase.NewCommand("adopt").ForGroups(id).Inline())
 	case owner.Transactional():
 		return errors.New("the group commits offsets in transactions, whose outcome the sidecars do not control; " +
 			"stop its consumers instead")
+	case readers != "":
+		return fmt.Errorf("the group has members that bypass these sidecars, and would keep reading: %s; "+
+			"stop them first", readers)
 	case !exists:
 		return errUnusedGroup
 	case cmd.Action == group.SeekAction:

@@ -16,9 +16,7 @@ import (
 // does not describe the group, the local coordinator responds. describeUnimported reports true if it does not ask, so
 // that the caller must execute the request.
 func (rt *Router) describeUnimported(r *queue.Request, id string) (serve bool) {
-	// A large request is served in pieces, one after another. They must not all wait for a broker that hangs.
-	queuedBehindTimeout := r.Wait.Waited && r.Wait.Since.Before(rt.describeTimedOutAt)
-	if queuedBehindTimeout || rt.relaysInFlight >= maxRelayed {
+	if rt.isQueuedBehindTimeout(r) || rt.relaysInFlight >= maxRelayed {
 		return true
 	}
 
@@ -51,6 +49,12 @@ func (rt *Router) describeUnimported(r *queue.Request, id string) (serve bool) {
 		rt.respond(r, resp)
 	})
 	return false
+}
+
+// isQueuedBehindTimeout reports whether a description has timed out while a request waited. A large request is served
+// in pieces, one after another. They must not all wait for a broker that hangs.
+func (rt *Router) isQueuedBehindTimeout(r *queue.Request) bool {
+	return r.Wait.Waited && r.Wait.Since.Before(rt.describeTimedOutAt)
 }
 
 // describesExistingGroup reports whether resp, which may be nil, has found its group. Kafka calls a missing one Dead.

@@ -16,6 +16,7 @@
 //	heartbeats.go      relayed KIP-848 assignments are repeated until the member has reported them
 //	hosts.go           descriptions of relayed members show their own hosts
 //	describe.go        descriptions of groups that have not been imported
+//	released.go        Kafka is asked before a released group is described or changed
 //	transactions.go    fetches and transactional commits of groups whose offsets live upstream
 //
 //	evict.go           classic members leave the old coordinator of a migrating group

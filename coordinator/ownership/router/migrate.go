@@ -35,6 +35,21 @@ func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 		return
 	}
 
+	var ids []string
+	for _, resource := range req.Resources {
+		ids = append(ids, resource.ResourceName)
+	}
+	rt.askAboutReleased(r, ids, func(err error) {
+		if err == nil || req.ValidateOnly || api.IsRejection(err) {
+			rt.probeAndStart(r, req)
+		} else {
+			rt.startMigrations(r, req, err)
+		}
+	})
+}
+
+// probeAndStart is startMigrations with the probe that the request needs, if any.
+func (rt *Router) probeAndStart(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
 	target, needed := rt.chooseProbe(req)
 	if !needed {
 		rt.startMigrations(r, req, nil)

@@ -98,7 +98,7 @@ type activation struct {
 	generations map[memberKey]int32           // of relayed classic members
 	hosts       map[memberKey]string          // of relayed members
 
-	describeTimedOutAt time.Time // when describeUnimported last got no response in time
+	describeTimedOutAt time.Time // when a description last got no response in time
 }
 
 // New returns a Router.
@@ -146,15 +146,21 @@ func (rt *Router) Route(r *queue.Request) (serve bool) {
 		return false
 	case rt.upstream == nil:
 		return true
+	case rt.describeReleased(r):
+		return false
 	}
+	return rt.routeByOwner(r)
+}
 
+// routeByOwner is Route for a request that the owner of its groups serves.
+func (rt *Router) routeByOwner(r *queue.Request) (serve bool) {
 	id, single := api.SingleGroup(r.Body)
 	if !single {
 		return rt.routeEach(r, api.GroupsOf(r.Body))
 	}
 
 	// A request must not overtake its producer's earlier commit, or our LeaveGroup for its member.
-	if traits.Strategy == api.Transaction && !rt.isProducersOldest(r) {
+	if api.TraitsOf(r.Body).Strategy == api.Transaction && !rt.isProducersOldest(r) {
 		rt.wait(r, id)
 		return false
 	}

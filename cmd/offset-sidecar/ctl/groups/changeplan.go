@@ -128,13 +128,12 @@ func (g *currentGroup) isNew() bool { return !g.exists && len(g.committed) == 0 
 func readCurrentGroup(
 	ctx context.Context, k *remote.Kafka, name string, listed kadm.ListedGroups, isConclusive bool,
 ) (current *currentGroup, err error) {
-	entry, isListed := listed[name]
-	entry.Group = name
+	_, isListed := listed[name]
 	isUncertain := !isListed && !isConclusive
 
 	current = &currentGroup{exists: isListed}
 	if isListed || isUncertain {
-		current.members, err = k.Members(ctx, entry)
+		current.members, err = k.CurrentMembers(ctx, name)
 		if err != nil {
 			return nil, err
 		}

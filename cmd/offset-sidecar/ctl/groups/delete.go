@@ -76,11 +76,10 @@ func printUndoOfDeletion(
 func planDeletion(
 	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, name string,
 ) ([]change, error) {
-	listed, err := findGroup(ctx, client.Kafka, name)
-	if err != nil {
+	if _, err := findGroup(ctx, client.Kafka, name); err != nil {
 		return nil, err
 	}
-	members, err := client.Kafka.Members(ctx, listed)
+	members, err := client.Kafka.CurrentMembers(ctx, name)
 	if err != nil {
 		return nil, err
 	}

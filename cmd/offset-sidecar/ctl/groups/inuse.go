@@ -41,19 +41,12 @@ func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *remote.Kaf
 	if limit == 0 {
 		return nil
 	}
-	listed, _, err := k.FindGroups(ctx, groups...)
-	if err != nil {
-		return err
-	}
 
 	deadline := time.Now().Add(limit)
 	for _, name := range groups {
-		entry := listed[name]
-		entry.Group = name
-
 		for polls := 0; time.Now().Before(deadline); polls++ {
 			// The next step reads the members again, and reports an error or a claim.
-			members, err := k.Members(ctx, entry)
+			members, err := k.CurrentMembers(ctx, name)
 			if err != nil || !hasConsumers(members) {
 				break
 			}

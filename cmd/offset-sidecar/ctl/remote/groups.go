@@ -146,6 +146,11 @@ func ClaimingClusters(members []Member) (clusters []string) {
 	return clusters
 }
 
+// CurrentMembers is Members without a listing, in which a sidecar shows a released group as Empty without asking Kafka.
+func (k *Kafka) CurrentMembers(ctx context.Context, id string) ([]Member, error) {
+	return k.Members(ctx, kadm.ListedGroup{Group: id})
+}
+
 // Members returns the members of a classic or KIP-848 group.
 func (k *Kafka) Members(ctx context.Context, group kadm.ListedGroup) (all []Member, err error) {
 	if group.State == "Empty" || group.State == "Dead" {
