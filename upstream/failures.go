@@ -44,7 +44,7 @@ var (
 	causeLoginRequired = cause{
 		"upstream requires a login and the sidecar has none",
 		"set --upstream-config to a client properties file with a login; " +
-			"until then only groups with --upstream-offsets off are served, " +
+			"until then it refuses every group that it would have to import, " +
 			"and group.protocol=consumer is unavailable",
 	}
 	causeLoginRejected = cause{
@@ -62,8 +62,7 @@ var (
 	}
 	causeUndecodable = cause{
 		"cannot decode upstream response",
-		"report this to the vendor of the upstream cluster; " +
-			"if groups cannot import or mirror offsets, set --upstream-offsets off",
+		"report this to the vendor of the upstream cluster",
 	}
 	causeUnreachable = cause{
 		"upstream cannot be reached, retrying",

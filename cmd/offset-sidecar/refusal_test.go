@@ -48,7 +48,7 @@ func TestSidecarWithoutLoginRefusesGroups(t *testing.T) {
 
 		i.AwaitLog(t, "missing upstream login for the group")
 		explain := awaitOutput(t, "tried to join and was rejected", "groups", "explain", "-v", "new", "--admin", s.Status().Admin)
-		for _, want := range []string{"requires a login", "--upstream-config", "--upstream-offsets off"} {
+		for _, want := range []string{"requires a login", "--upstream-config", "off ignores the offsets in Kafka", "groups export"} {
 			if !strings.Contains(explain, want) {
 				t.Errorf("explain lacks %q:\n%s", want, explain)
 			}

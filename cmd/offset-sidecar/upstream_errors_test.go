@@ -38,8 +38,8 @@ func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
 			t.Fatal(err)
 		}
 		i.AwaitLog(t, "missing upstream login for the group")
-		i.AwaitLog(t, "only groups with --upstream-offsets off are served")
-		status := awaitOutput(t, "only groups with --upstream-offsets off are served", "status", "--admin", s.Status().Admin)
+		i.AwaitLog(t, "refuses every group that it would have to import")
+		status := awaitOutput(t, "refuses every group that it would have to import", "status", "--admin", s.Status().Admin)
 		explain := awaitOutput(t, "requires a login and the sidecar has none", "groups", "explain", "-v", "g", "--admin", s.Status().Admin)
 		cmdtest.AssertLacks(t, i.Stderr.String()+status+explain, slices.Concat(blamesACLs, blamesOutage, blamesProtocol)...)
 		cmdtest.AssertLacks(t, i.Stderr.String()+status+explain, "up to date")
@@ -190,7 +190,7 @@ func TestUndecodableResponseBlocksNewGroupsOnlyIfTheyCannotBeRead(t *testing.T) 
 			}
 			i.AwaitLog(t, `"msg":"cannot decode upstream response","request":"`+broken.Name())
 			status := awaitOutput(t, "cannot decode the upstream response", "status", "--admin", s.Status().Admin)
-			if !strings.Contains(status, "--upstream-offsets off") {
+			if !strings.Contains(status, "report this to the vendor") {
 				t.Error("status does not name the fix")
 			}
 		})

@@ -52,6 +52,15 @@ func NeedsLogin(err error) bool { return errors.Is(err, kerr.SaslAuthenticationF
 // LoginHint is the fix for an error for which NeedsLogin is true.
 const LoginHint = "set --upstream-config to a client properties file with a login"
 
+// OffHint ends the advice for a group that cannot be imported. No message may offer that mode in other words.
+const OffHint = "as a last resort, --upstream-offsets off ignores the offsets in Kafka and writes none there, " +
+	"so consumers can skip records unless you carry those offsets over: stop the consumers, run " +
+	"'offset-sidecar groups export --bootstrap BROKER --group GROUP --output offsets.csv' with a --group for each " +
+	"of the application's groups, " +
+	"restart the sidecars in that mode with persistent disks, and run " +
+	"'offset-sidecar groups import offsets.csv --execute' before the consumers start " +
+	"(on a secured cluster, give both commands a login that may read the groups, with --command-config)"
+
 // IsCoordinatorMoving reports whether an error means that the group has no upstream coordinator at the moment.
 func IsCoordinatorMoving(err error) bool {
 	return errors.Is(err, kerr.NotCoordinator) || errors.Is(err, kerr.CoordinatorNotAvailable) ||

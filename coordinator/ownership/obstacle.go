@@ -59,8 +59,7 @@ func (m *Machine) waitingHint(id string) string {
 	if m.canServeFromLocalOffsets(id) {
 		return "the sidecars keep serving the group from its local offsets; run 'offset-sidecar doctor'"
 	}
-	return "the group's clients wait, so that they skip no records; run 'offset-sidecar doctor', " +
-		"or set --upstream-offsets off to ignore upstream offsets"
+	return "the group's clients wait, so that they skip no records; run 'offset-sidecar doctor'"
 }
 
 // hasFailedFor reports whether the upstream cluster has been rejecting the group's actions for at least d.

@@ -18,21 +18,19 @@ type refusal struct {
 	group.Problem
 }
 
-// offHint ends the advice for a refused group.
-const offHint = "or set --upstream-offsets off to keep the group's offsets only in the sidecars"
-
 var (
 	refusedForACL = refusal{kerr.GroupAuthorizationFailed.Code, group.Problem{
 		Cause: "the upstream cluster denies the sidecars access to the group",
-		Hint:  ACLHint + ", " + offHint,
+		Hint:  ACLHint + "; " + api.OffHint,
 	}}
 	refusedForLogin = refusal{kerr.GroupAuthorizationFailed.Code, group.Problem{
 		Cause: "the upstream cluster requires a login and the sidecar has none",
-		Hint:  api.LoginHint + ", " + offHint,
+		Hint:  api.LoginHint + "; " + api.OffHint,
 	}}
 	refusedForID = refusal{kerr.InvalidGroupID.Code, group.Problem{
 		Cause: fmt.Sprintf("the sidecars cannot import a group whose id is empty or longer than %d bytes", maxImportedID),
-		Hint:  "choose another group.id, " + offHint,
+		Hint:  "choose another group.id, and copy the offsets to it with " +
+			"'offset-sidecar groups clone --bootstrap BROKER OLD NEW --execute'; " + api.OffHint,
 	}}
 )
 

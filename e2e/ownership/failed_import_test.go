@@ -65,7 +65,7 @@ func TestGroupsWaitOnABrokerWithoutOffsetsTopic(t *testing.T) {
 	consumer := rig.NewClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.WithContext(t.Context()))
 
 	const fix = "lower their offsets.topic.replication.factor"
-	waitExplained(t, s, name, "cannot serve this group", fix, "--upstream-offsets off")
+	waitExplained(t, s, name, "cannot serve this group", fix)
 	rig.CheckContains(t, s.Tail(100), fix)
 	if member, _ := consumer.GroupMetadata(); member != "" {
 		t.Errorf("the group has the member %s", member)

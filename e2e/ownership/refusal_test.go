@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -105,7 +106,21 @@ func TestGroupWithALongIDIsRefused(t *testing.T) {
 
 	s := rig.StartSidecar(t, k)
 	expectClientsReport(t, s, name, group, reportsInvalidID)
-	waitExplained(t, s, group, "longer than 1024 bytes", "--upstream-offsets off")
+	advice := rig.WaitExplained(t, s, group, "longer than 1024 bytes", "--upstream-offsets off")
+
+	follow(t, advice, "groups clone", strings.NewReplacer("BROKER", k.Addrs(), "OLD", group, "NEW", name))
+	expectResumesAt(t, s.Addr(), name, name, 40)
+}
+
+// follow runs the command in some advice that starts with the given words, after filling in its placeholders.
+func follow(t *testing.T, advice, words string, placeholders *strings.Replacer, flags ...string) {
+	t.Helper()
+	_, rest, found := strings.Cut(advice, "'offset-sidecar "+words)
+	if !found {
+		t.Fatalf("the advice lacks '%s':\n%s", words, advice)
+	}
+	args, _, _ := strings.Cut(rest, "'")
+	rig.RunCLI(t, append(strings.Fields(words+placeholders.Replace(args)), flags...))
 }
 
 // Only the clients have a login, so no commit would reach Kafka.
@@ -128,6 +143,23 @@ func TestSidecarWithoutLoginRefusesGroups(t *testing.T) {
 	if err := consumer.PollRecords(rig.Context(t), 1).Err(); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 		t.Fatalf("the consumer got %v, want GROUP_AUTHORIZATION_FAILED", err)
 	}
-	waitExplained(t, s, name, "requires a login", "--upstream-config", "--upstream-offsets off")
+	advice := rig.WaitExplained(t, s, name, "requires a login", "--upstream-config", "--upstream-offsets off")
 	expectResumesAt(t, s.Addr(), name, "private", 0, login)
+
+	// The advice to do without a login keeps the group's offset.
+	consumer.Close()
+	rig.SeedOffset(t, rig.NewAdmin(t, k.Addrs()), name, 40, name)
+	dir := t.TempDir()
+	config := filepath.Join(dir, "app.properties")
+	rig.ReplaceFile(t, config, []byte("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config="+
+		`org.apache.kafka.common.security.plain.PlainLoginModule required username="app" password="secret";`))
+	broker := fmt.Sprintf("127.0.0.1:%d", port)
+	placeholders := strings.NewReplacer("BROKER", broker, "GROUP", name, "offsets.csv", filepath.Join(dir, "offsets.csv"))
+
+	follow(t, advice, "groups export", placeholders, "--command-config", config)
+	rig.TerminateCleanly(t, s)
+	s = rig.NewSidecar(t, broker, "--upstream-offsets", "off")
+	rig.Check(t, s.Up())
+	follow(t, advice, "groups import", placeholders, "--command-config", config, "--bootstrap", s.Addr())
+	expectResumesAt(t, s.Addr(), name, name, 40, login)
 }

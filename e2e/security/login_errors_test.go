@@ -59,7 +59,7 @@ func TestLoginProblemsAreNamed(t *testing.T) {
 	if err := client.PollRecords(rig.Context(t), 1).Err(); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 		t.Errorf("the consumer got %v, want GROUP_AUTHORIZATION_FAILED", err)
 	}
-	expect(without, "only groups with --upstream-offsets off are served")
+	expect(without, "refuses every group that it would have to import")
 	client.Close()
 
 	config := filepath.Join(dir, "client.properties")

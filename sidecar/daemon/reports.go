@@ -225,7 +225,7 @@ func upstreamNote(err error) []string {
 		return nil
 	case errors.Is(err, upstream.ErrLoginRequired): // clients with their own login still get records
 		return []string{"The upstream cluster requires a login and the sidecar has none, " +
-			"so only groups with --upstream-offsets off are served: set --upstream-config."}
+			"so it refuses every group that it would have to import: set --upstream-config."}
 	case errors.Is(err, upstream.ErrLoginRejected):
 		return []string{fmt.Sprintf("The sidecar cannot log in: %v; %s.", err, upstream.Hint(err))}
 	}

@@ -212,7 +212,7 @@ func (s *Sidecar) addUpstreamProblems(up *status.Upstream, active bool) {
 	up.Error, up.Hint = err.Error(), upstream.Hint(err)
 	switch {
 	case errors.Is(err, upstream.ErrLoginRequired) && s.config.Mirror.Modes.Any():
-		up.Offsets = "not imported or mirrored: the sidecar has no login, so only groups with --upstream-offsets off are served"
+		up.Offsets = "not imported or mirrored: the sidecar has no login, so it refuses every group that it would have to import"
 		up.OffsetsDegraded = true
 	case mirrors:
 		up.Offsets = "not imported or mirrored while requests to the upstream cluster fail"

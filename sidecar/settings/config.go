@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
@@ -352,7 +353,7 @@ func (c *Config) validateClientACLs() error {
 			"--peer are not checked: set --join-token-file, or --peer-cert, --peer-key and --peer-ca")
 	case c.Mirror.Modes.Any() && !c.Upstream.Security.HasCredentials():
 		return fmt.Errorf("--client-acls upstream needs a login for the sidecar, which imports and mirrors offsets " +
-			"as itself: set --upstream-config to a file with credentials, or set --upstream-offsets off")
+			"as itself: set --upstream-config to a file with credentials; %s", api.OffHint)
 	}
 	return nil
 }

@@ -188,7 +188,7 @@ func TestExplainNamesAMissingOffsetsTopic(t *testing.T) {
 		for range 8 {
 			w.SubmitAndWait(fetch(), 6*time.Second)
 		}
-		w.expectExplanation("cannot serve", "offsets.topic.replication.factor", "--upstream-offsets off")
+		w.expectExplanation("cannot serve", "offsets.topic.replication.factor", "!--upstream-offsets off")
 	})
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
@@ -270,11 +271,13 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 	}
 	if len(sasl) > 0 {
 		slices.Sort(sasl)
-		report, effect := d.fail, "it refuses every group whose mode is not off"
+		report, effect := d.fail, "it refuses every group that it would have to import"
+		fix := api.LoginHint + "; " + api.OffHint
 		if !d.config.Mirror.Modes.Any() {
 			report, effect = d.warn, "only clients with their own login can use it"
+			fix = api.LoginHint
 		}
-		report("upstream", "set --upstream-config to a client properties file with credentials, or --upstream-offsets off",
+		report("upstream", fix,
 			"%s requires SASL authentication (%s), and the sidecar has no credentials: %s",
 			reachable[0], strings.Join(slices.Compact(sasl), ", "), effect)
 		return

@@ -28,8 +28,7 @@ var DoctorFlags = []cli.Flag{&cli.StringSliceFlag{
 }}
 
 const grantGroupRead = "grant Read on the application's groups (kafka-acls.sh --add --allow-principal User:NAME " +
-	"--operation Read --resource-pattern-type prefixed --group PREFIX; without a login NAME is ANONYMOUS), " +
-	"or set --upstream-offsets off for them"
+	"--operation Read --resource-pattern-type prefixed --group PREFIX; without a login NAME is ANONYMOUS)"
 
 // checkGroups checks the prerequisites of --upstream-offsets: group ACLs, and no direct consumers in the groups.
 func (d *doctor) checkGroups(ctx context.Context) {
@@ -82,7 +81,7 @@ func (d *doctor) checkGroupACLs(ctx context.Context, running, listed []string) e
 	if len(known) > 0 {
 		access := checkGroupAccess(ctx, d.kafka, known...)
 		if len(access.denied) > 0 {
-			d.fail("groups", grantGroupRead, "the sidecar has no Read ACL on %s: %s",
+			d.fail("groups", grantGroupRead+"; "+api.OffHint, "the sidecar has no Read ACL on %s: %s",
 				phrase.ShortList(access.denied, " and "), d.deniedGroupEffect())
 		} else if access.err == nil {
 			d.ok("groups", "the sidecar may read %s", phrase.ShortList(access.readable, " and "))
