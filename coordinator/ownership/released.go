@@ -1,10 +1,6 @@
 package ownership
 
-import (
-	"time"
-
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-)
+import "time"
 
 // Nothing tells the sidecars when consumers start in a released group without them. So Kafka is asked before such a
 // group is described or changed. If it has members there, it is Kafka's, as if they had joined while it was claimed.
@@ -75,11 +71,11 @@ func (m *Machine) leaveToMembers(e *entry, g *UpstreamGroup) {
 	m.relayFromNowOn(e, reason, g)
 }
 
-// OtherReaders names those who read a local group's partitions without these sidecars, or returns "" if none are known.
-func (m *Machine) OtherReaders(id string) string {
+// OtherReaders names those who read a local group's partitions without these sidecars, as far as they are known.
+func (m *Machine) OtherReaders(id string) []string {
 	e := m.entries[id]
 	if e == nil || !e.obstacle.hasReaders() {
-		return ""
+		return nil
 	}
-	return phrase.ShortList(e.obstacle.group.Members, ", ")
+	return e.obstacle.group.Members
 }

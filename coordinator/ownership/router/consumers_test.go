@@ -311,7 +311,7 @@ func TestMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 					w.Upstream.KIP848, w.Upstream.RequestDelay = true, map[string]time.Duration{"relayed LeaveGroup": arrives}
 				})
 				w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
-				f.requestOwner("here", false)
+				f.startEvicting("here")
 				w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
 				w.Session(100).Submit(heartbeat)
 				synctest.Wait()
@@ -439,7 +439,7 @@ func withAdoption(t *testing.T, leaveDelay time.Duration, joins []*kmsg.Consumer
 			w.Upstream.MustRequest(t, join)
 		}
 		f := &fleet{sidecar: w}
-		f.requestOwner("here", false)
+		f.startEvicting("here")
 		test(f)
 	})
 }
@@ -567,7 +567,7 @@ func TestStaticMemberRemovedByMemberIDMustWait(t *testing.T) {
 	join.InstanceID = new("pod-0")
 	withAdoption(t, time.Minute, []*kmsg.ConsumerGroupHeartbeatRequest{join}, func(f *fleet) {
 		f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", -1), time.Second)
-		f.requestOwner("upstream", false)
+		f.startEvicting("upstream")
 		f.ExpectEqual(f.SubmitAndWait(join, time.Second), "COORDINATOR_NOT_AVAILABLE")
 		if got := f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("other", 0), time.Second); !strings.HasPrefix(got, "NONE") {
 			t.Errorf("the join of another member got %s", got)
@@ -662,7 +662,7 @@ func TestRelayedMemberGetsAssignmentAgainAfterFailover(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE")
-		f.requestOwner("here", false)
+		f.startEvicting("here")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 []")
 		f.requestOwner("upstream", false)
 		w.Failover()
@@ -713,7 +713,7 @@ func TestConsumerIsEvictedOnlyAfterRevokingPartitions(t *testing.T) {
 		f := &fleet{sidecar: w}
 		w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
-		f.requestOwner("upstream", false)
+		f.startEvicting("upstream")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NOT_COORDINATOR")
 		for range 10 {

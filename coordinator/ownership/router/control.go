@@ -205,9 +205,9 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) err
 	case owner.Transactional():
 		return errors.New("the group commits offsets in transactions, whose outcome the sidecars do not control; " +
 			"stop its consumers instead")
-	case readers != "":
+	case len(readers) > 0:
 		return fmt.Errorf("the group has members that bypass these sidecars, and would keep reading: %s; "+
-			"stop them first", readers)
+			"stop them first", phrase.ShortList(readers, ", "))
 	case !exists:
 		return errUnusedGroup
 	case cmd.Action == group.SeekAction:

@@ -461,8 +461,13 @@ func (f *fleet) requestOwner(to string, validate bool) string {
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: 32, ResourceName: "g", Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: command.HomeConfig, Value: &to}}}}
 	admin := &fleetMember{fleet: f, session: f.Session(f.LastSession)}
 	r := admin.send(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
-	synctest.Wait() // until the starts have been looked up
 	return strings.TrimSpace(fmt.Sprint(strings.TrimPrefix(errorName(r.ErrorCode), "NONE"), " ", *r.ErrorMessage))
+}
+
+// startEvicting requests a migration, and waits until its starts have been looked up.
+func (f *fleet) startEvicting(to string) {
+	f.requestOwner(to, false)
+	synctest.Wait()
 }
 
 // startMigration requests a migration. A failover that coincides with an adoption's LeaveGroup makes the sidecars
