@@ -177,7 +177,7 @@ func (c *Client) patientTarget() (node int32, addr string) {
 func (c *Client) exchangeWith(
 	ctx context.Context, addr string, req *kmsg.MetadataRequest, exchange func(*relayConn) error,
 ) error {
-	conn, _, err := c.relayConnTo(ctx, addr)
+	conn, isNew, err := c.relayConnTo(ctx, addr)
 	if err != nil {
 		return err
 	}
@@ -195,6 +195,11 @@ func (c *Client) exchangeWith(
 		c.relays.put(conn)
 	} else {
 		_ = conn.Close()
+	}
+
+	// The broker may have closed the connection while it was idle.
+	if !isNew && isClosedByPeer(err) && ctx.Err() == nil {
+		return c.exchangeWith(ctx, addr, req, exchange)
 	}
 	return err
 }

@@ -60,11 +60,12 @@ func (c *Client) sendUrgently(ctx context.Context, req kmsg.Request) (kmsg.Respo
 		c.relays.noteOutcome(group, addr, req, nil)
 	}
 
-	// A commit that has timed out may still arrive, which its sender must know.
-	if errors.Is(err, os.ErrDeadlineExceeded) && api.TraitsOf(req).Commits {
+	// The usual way would take as long again, and a commit that has timed out may still arrive.
+	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, err
 	}
 	if err != nil {
+		c.log.Debug("urgent request takes the shared connection", "api", kmsg.NameForKey(req.Key()), "err", err)
 		return nil, errUsualWay
 	}
 
@@ -95,15 +96,26 @@ func (c *Client) exchangeAlone(ctx context.Context, addr string, req kmsg.Reques
 	}
 	defer c.freeUrgentSlot()
 
-	// TLS and a login take several round trips.
-	dialCtx, cancel := dns.WithTimeout(ctx, dialTimeout+c.ExtraWait())
-	conn, _, err := c.relayConnTo(dialCtx, addr)
-	cancel()
-	if err != nil {
-		// The cause is not wrapped, because a timeout would mean that the request may have been sent.
-		return nil, fmt.Errorf("connect: %v", err)
-	}
+	for {
+		// TLS and a login take several round trips.
+		dialCtx, cancel := dns.WithTimeout(ctx, requestTimeout+c.ExtraWait())
+		conn, isNew, err := c.relayConnTo(dialCtx, addr)
+		cancel()
+		if err != nil {
+			// The cause is not wrapped, because a timeout would mean that the request may have been sent.
+			return nil, fmt.Errorf("connect: %v", err)
+		}
 
+		// The broker may have closed the connection while it was idle.
+		response, err := c.exchangeOn(ctx, conn, req)
+		if isNew || !isClosedByPeer(err) {
+			return response, err
+		}
+	}
+}
+
+// exchangeOn sends a request on a connection, and then closes that or returns it to the pool.
+func (c *Client) exchangeOn(ctx context.Context, conn *relayConn, req kmsg.Request) (_ kmsg.Response, err error) {
 	var sendBy time.Time
 	if c.config.WriteDeadline != nil && isUnfencedRequest(req) {
 		if sendBy, err = c.config.WriteDeadline(ctx); err != nil {
@@ -112,7 +124,7 @@ func (c *Client) exchangeAlone(ctx context.Context, addr string, req kmsg.Reques
 		}
 	}
 
-	ctx, cancel = context.WithTimeout(ctx, c.pace.timeout(dialTimeout))
+	ctx, cancel := context.WithTimeout(ctx, c.pace.timeout(requestTimeout+c.ExtraWait()))
 	defer cancel()
 	req.SetVersion(min(urgentVersions[kmsg.Key(req.Key())], conn.versions[req.Key()]))
 	sentAt := time.Now()

@@ -127,3 +127,20 @@ func TestPauseAndResumeOutlastEveryDisk(t *testing.T) {
 		replacePods()
 	})
 }
+
+// The pods are lost at the moment at which the member's commit returns.
+func TestFirstCommitAndOwnRewindOutlastEveryDisk(t *testing.T) {
+	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
+		g := newConsumerGroup(t, cluster, protocol)
+		for _, offset := range []int64{1000, 100} {
+			pod := cluster.Pods[0]
+			g.joinAll(cluster.Pods[:1])
+			g.commitAll(offset)
+			cluster.Destroy(cluster.Pods...)
+			g.leave(pod)
+
+			cluster.Replenish(3)
+			g.expectOffsets(allAt(offset))
+		}
+	})
+}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -185,6 +186,23 @@ func TestClientThatCommitsOutOfOrderKeepsItsRate(t *testing.T) {
 		roundTrips := (time.Since(start) - commits*pause) / s.delay
 		if roundTrips > commits/25 {
 			s.t.Errorf("%d commits have waited for %d round trips", commits, roundTrips)
+		}
+	})
+}
+
+// The last delay is more than the sidecar's own client normally waits for a response.
+func TestRequestsSurviveABrokerThatGetsSlower(t *testing.T) {
+	withSlowKafka(t, func(s *slowKafka) {
+		c := s.connect()
+		offset := int64(1000)
+		for _, delay := range []time.Duration{s.delay, 2500 * time.Millisecond, 3200 * time.Millisecond} {
+			s.kafka.SetDelay(func(bigkafka.Request) time.Duration { return delay })
+			for range 4 {
+				offset--
+				if err := errors.Join(c.commit("app", 0, offset), c.fetch("app")); err != nil {
+					s.t.Errorf("with a delay of %v: %v", delay, err)
+				}
+			}
 		}
 	})
 }

@@ -80,7 +80,11 @@ var guaranteeTests = map[string][]string{
 		"TestClusterAges",
 		"TestRolloutKeepsHistory",
 	},
+	"A partition's first commit and an application's own rewind survive the loss of every disk.": {
+		"TestFirstCommitAndOwnRewindOutlastEveryDisk",
+	},
 	"A pause survives the loss of every disk.": {
+		"TestSidecarsNeedOnlyTheirOwnNames",
 		"TestPauseAndResumeOutlastEveryDisk",
 		"TestPauseSurvivesLossOfEveryDisk",
 	},

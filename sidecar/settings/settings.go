@@ -257,7 +257,8 @@ var All = []Setting{
 			"the client decides. Use the same value on every sidecar",
 		set: func(c *Config, v string) error { return parseStartRules(&c.Coordinator.Starts, v) }},
 	{Name: "commit-timeout", Default: "5s", Arg: "TIME",
-		Usage: "maximum time for a commit to become durable before the client gets a retriable error",
+		Usage: "maximum time for a commit to become durable before the client gets a retriable error; " +
+			"slow brokers add up to 10s",
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Coordinator.CommitTimeout, v, time.Millisecond, time.Hour)
 		}},

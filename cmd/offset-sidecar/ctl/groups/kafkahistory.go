@@ -182,11 +182,11 @@ func kafkaHistoryError(k *remote.Kafka, err error) error {
 	switch {
 	case errors.Is(err, remote.ErrNoSidecarLogin):
 		err = errors.New("access is denied, and a sidecar does not lend its login for that topic; " +
-			"run this command in the sidecar's container, or with its --upstream and --upstream-config in --config, " +
-			"or set --command-config to a login that has Read on the topic")
+			"set --command-config to a login that has Read on the topic, or, if the sidecar's has, " +
+			"run this command in the sidecar's container, or with its --upstream and --upstream-config in --config")
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
-		err = errors.New("access is denied; grant Read on that topic to the login in --command-config, " +
-			"or to the sidecar's login if you use none")
+		err = errors.New("access is denied; set --command-config to an administrator's login that has Read on that topic, " +
+			"which shows the offsets of every group")
 	case errors.Is(err, offsetslog.ErrHidden):
 		err = fmt.Errorf("%w; on such a cluster, only sidecars can keep a history", err)
 	}
