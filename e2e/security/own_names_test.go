@@ -33,6 +33,8 @@ const (
 	ownName    = "__offset_sidecar.shop"
 )
 
+var tenantFlags = []string{"--upstream-config", "--bootstrap-arbiter", "--auto-recover", "--namespace"}
+
 // startTenant starts Kafka, and grants the application its own names and the sidecars theirs.
 func startTenant(t *testing.T, pods int) *tenant {
 	port, err := loopback.Reserve(1)
@@ -54,7 +56,6 @@ func startTenant(t *testing.T, pods int) *tenant {
 	l.grant(t, "app", kadm.NewACLs().Topics(ownName).Operations(kadm.OpCreate, kadm.OpRead, kadm.OpWrite))
 
 	a := &tenant{aclLab: l, t: t, login: l.properties(t, "app", "app-secret")}
-	rig.UseDefaults(t, "--upstream-config", "--bootstrap-arbiter", "--auto-recover", "--namespace")
 	a.Cluster = rig.NewNamedCluster(t, "shop", l.brokerAddr(1), pods, 0, "--upstream-config", a.login,
 		"--bootstrap-arbiter", "upstream", "--auto-recover", "--namespace", "default")
 	return a
@@ -137,6 +138,7 @@ func (a *tenant) waitForRows(group string, want ...string) {
 
 func TestSidecarsNeedOnlyTheirOwnNames(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t, tenantFlags...)
 	a := startTenant(t, 1)
 	binary, err := lab.Binary()
 	rig.Check(t, err)
@@ -152,7 +154,6 @@ func TestSidecarsNeedOnlyTheirOwnNames(t *testing.T) {
 
 	// The commits before the loss are only in Kafka's history, which the login may not read.
 	out, err = a.groups("undo", "--to", beforeLoss.Add(-time.Minute).Format(time.RFC3339))
-	t.Log(out, err)
 	if err == nil || !strings.Contains(fmt.Sprint(out, err), "Kafka's history") {
 		t.Errorf("undo does not say what it cannot know: %v\n%s", err, out)
 	}
@@ -183,6 +184,7 @@ func (a *tenant) freeAddr() string {
 // Each rollout replaces one sidecar at a time, on its data directory.
 func TestPauseAndLeaseSurviveUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t, tenantFlags...)
 	a := startTenant(t, 3)
 	offsetsTopic := func() *kadm.ACLBuilder { return kadm.NewACLs().Topics(rig.OffsetsTopic).Operations(kadm.OpRead) }
 	a.grant(t, "app", offsetsTopic())
