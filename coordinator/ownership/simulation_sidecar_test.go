@@ -50,6 +50,8 @@ type simRequest struct {
 	ownership.Request
 	done  func(kmsg.Response)
 	parks int // how often it was parked or resumed; odd while it is parked
+
+	response kmsg.Response // of a request that has been executed, and waits for the upstream cluster
 }
 
 func (s *simulation) startCluster(name string) *simSidecar {
@@ -618,9 +620,40 @@ func (c *simSidecar) resume(r *simRequest, d time.Duration) {
 	c.then(d, func() {
 		if r.parks == parks && slices.Contains(c.requests, r) {
 			r.parks += r.parks % 2
+			if r.response != nil {
+				c.respondIfMirrored(r)
+				return
+			}
 			c.carryOut(r, c.machine.Route(c.now, &r.Request))
 		}
 	})
+}
+
+func (c *simSidecar) respondIfMirrored(r *simRequest) {
+	if d := c.machine.AwaitMirror(c.now, &r.Request); d.Verdict != ownership.Serve {
+		c.carryOut(r, d)
+		return
+	}
+	c.acknowledge(r, r.response)
+}
+
+// acknowledge responds to a request that was executed locally. It fails if losing the sidecar now could skip records,
+// unless others have changed the upstream offset, or the group's offsets are private for lack of an ACL.
+func (c *simSidecar) acknowledge(r *simRequest, resp kmsg.Response) {
+	commit, isCommit := r.Body.(*kmsg.OffsetCommitRequest)
+	mayBePrivate := !c.requireImport && !c.deniedUntil.IsZero()
+	if isCommit && api.FirstError(resp) == 0 && !mayBePrivate && c.machine.Owner(simGroup).Phase == ownership.Local {
+		for _, p := range commit.Topics[0].Partitions {
+			index := int(p.Partition)
+			local, upstream := c.offset(c.state, index), c.offset(c.upstream.state, index)
+			base := c.state.Base(simGroup, c.partition(index))
+			isOwn := upstream == base.Stored || upstream == base.Sent
+			if isOwn && local >= 0 && (upstream < 0 || upstream > max(p.Offset, local)) {
+				c.fatalf("the commit of %d in partition %d is acknowledged while Kafka has %d", p.Offset, index, upstream)
+			}
+		}
+	}
+	c.finish(r, resp)
 }
 
 func (c *simSidecar) finish(r *simRequest, resp kmsg.Response) {
@@ -644,6 +677,7 @@ func (c *simSidecar) carryOut(r *simRequest, d ownership.Decision) {
 	switch d.Verdict {
 	case ownership.Serve:
 		pending := c.machine.PendingOffsets(c.now, simGroup)
+		needsMirror := api.TraitsOf(r.Body).Commits && c.machine.NeedsMirror(&r.Request)
 		c.apply(c.step(c.simulation, r.ClientID, r.Body, func(resp kmsg.Response) {
 			if api.TraitsOf(r.Body).Fetches {
 				simWithhold(resp, func(p int32, offset int64) bool {
@@ -651,7 +685,13 @@ func (c *simSidecar) carryOut(r *simRequest, d ownership.Decision) {
 					return ok && earlier == offset
 				})
 			}
-			c.finish(r, resp)
+			if needsMirror && api.HasError(resp, 0) {
+				r.response = resp
+				r.parks++
+				c.resume(r, 0)
+				return
+			}
+			c.acknowledge(r, resp)
 		}))
 	case ownership.Wait:
 		r.parks++

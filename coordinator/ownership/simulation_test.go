@@ -43,6 +43,7 @@ const (
 //   - The sidecar does not write an offset over a higher one that others have committed, unless it is paused between
 //     a Read and a Write without a claim.
 //   - An offset that has changed only upstream is never overwritten.
+//   - A first or lower commit is acknowledged only once the upstream cluster has it.
 //   - The Machine does not spin.
 //
 // After the faults, every waiting consumer is served, every migration ends and every partition is read to its end.
