@@ -29,7 +29,7 @@ var (
 	}}
 	refusedForID = refusal{kerr.InvalidGroupID.Code, group.Problem{
 		Cause: fmt.Sprintf("the sidecars cannot import a group whose id is empty or longer than %d bytes", maxImportedID),
-		Hint:  "choose another group.id, and copy the offsets to it with " +
+		Hint: "choose another group.id, and copy the offsets to it with " +
 			"'offset-sidecar groups clone --bootstrap BROKER OLD NEW --execute'; " + api.OffHint,
 	}}
 )

@@ -5,9 +5,9 @@ package ownership
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"slices"
-	"path/filepath"
 	"strings"
 	"testing"
 

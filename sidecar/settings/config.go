@@ -352,7 +352,7 @@ func (c *Config) validateClientACLs() error {
 		return fmt.Errorf("--client-acls upstream needs authenticated peers, even on loopback, because requests to " +
 			"--peer are not checked: set --join-token-file, or --peer-cert, --peer-key and --peer-ca")
 	case c.Mirror.Modes.Any() && !c.Upstream.Security.HasCredentials():
-		return fmt.Errorf("--client-acls upstream needs a login for the sidecar, which imports and mirrors offsets " +
+		return fmt.Errorf("--client-acls upstream needs a login for the sidecar, which imports and mirrors offsets "+
 			"as itself: set --upstream-config to a file with credentials; %s", api.OffHint)
 	}
 	return nil
