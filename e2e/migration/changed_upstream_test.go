@@ -45,7 +45,7 @@ func TestGroupThatWasDeletedInKafkaIsReplayed(t *testing.T) {
 	rig.Produce(t, k.Addrs(), name, 0, 40)
 	rig.SeedOffset(t, upstream, name, 10, name)
 
-	c := consumeFromLatest(t, s.Addr(), name)
+	c := consumeFromLatest(t, s.Addr(), name, kgo.Balancers(kgo.RangeBalancer())) // as kcat has
 	rig.WaitClaimed(t, upstream, name, rig.ClusterName(t), s)
 	rig.WaitOffset(t, upstream, name, name, 40)
 	rig.Produce(t, k.Addrs(), name, 40, 80)
