@@ -326,8 +326,37 @@ func (c *Client) relayOnConn(
 	if err != nil {
 		return nil, err
 	}
+	if unknown := c.topicsWithoutID(response, req); len(unknown) > 0 {
+		if err := c.RefreshUrgently(ctx, unknown, nil); err != nil {
+			return nil, err
+		}
+	}
 	c.upgradeResponse(response, req)
 	return response, nil
+}
+
+// topicsWithoutID returns the topics of a downgraded OffsetFetch that are not cached, if the client expects their ids. It
+// would take their offsets for missing.
+func (c *Client) topicsWithoutID(response kmsg.Response, req kmsg.Request) (unknown []string) {
+	const firstFetchByID = 10
+	fetched, isFetch := response.(*kmsg.OffsetFetchResponse)
+	if !isFetch || req.GetVersion() < firstFetchByID {
+		return nil
+	}
+
+	var names []string
+	for _, t := range fetched.Topics {
+		names = append(names, t.Topic)
+	}
+	for _, g := range fetched.Groups {
+		for _, t := range g.Topics {
+			names = append(names, t.Topic)
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool {
+		_, _, isKnown := c.Topic(name)
+		return isKnown
+	})
 }
 
 // roundTrip sends a request and waits for its response.

@@ -42,6 +42,28 @@ func (w *fixture) runUntilReady() {
 }
 
 // Clients use the versions that the sidecar advertises, even if the upstream is older.
+// The response has only names, and the client expects only ids.
+func TestRelayLooksUpTheTopicsOfADowngradedFetch(t *testing.T) {
+	for _, versions := range []*kversion.Versions{kversion.V2_8_0(), kversion.V3_7_0()} {
+		runFixture(t, nil, []string{seed}, func(w *fixture) {
+			w.startCluster(1, kfake.SeedTopics(1, "orders"), kfake.MaxVersions(versions))
+			w.run()
+			commit := kmsg.NewPtrOffsetCommitRequest()
+			commit.Group, commit.Generation = "g", -1
+			commit.Topics = []kmsg.OffsetCommitRequestTopic{{
+				Topic: "orders", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 7, LeaderEpoch: -1}},
+			}}
+			w.relay(commit, 8)
+
+			fetch := &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}}
+			got := w.relay(fetch, 10).(*kmsg.OffsetFetchResponse).Groups[0].Topics
+			if len(got) != 1 || got[0].TopicID == [16]byte{} {
+				t.Errorf("got %+v, want the topic with its id", got)
+			}
+		})
+	}
+}
+
 func TestRelayDowngradesForOlderUpstream(t *testing.T) {
 	for name, versions := range map[string]*kversion.Versions{"2.8": kversion.V2_8_0(), "newest": kversion.Stable()} {
 		runFixture(t, nil, []string{seed}, func(w *fixture) {

@@ -248,8 +248,9 @@ func (m *Machine) shortenRead(e *entry, a *Action, record importRecord) {
 	exists := m.state.Info(e.id).Exists
 	a.MayBeOtherType = !exists && e.demand.upstreamType != api.ClassicGroup
 
-	// Such a fetch is relayed.
-	a.MembersOnly = e.demand.intent == toFetch && !exists && record.state == notImported
+	// Such a fetch is relayed. An older broker needs the names of its topics, which only a whole Read looks up.
+	isRelayed := e.demand.intent == toFetch && !exists && record.state == notImported
+	a.MembersOnly = isRelayed && len(a.TopicIDs) == 0
 	if a.MembersOnly {
 		a.WithPauses = false
 	}
