@@ -109,6 +109,9 @@ func (c *Client) Read(ctx context.Context) (*State, error) {
 		return nil, c.WrapErr("fetching offsets of group "+phrase.Group(c.Group), err)
 	}
 	offsets, pauseRow := lookup.CutPauseRow(offsets)
+	if err := c.ResolveStarts(ctx, offsets); err != nil {
+		return nil, err
+	}
 	for _, o := range offsets {
 		if o.Offset >= 0 {
 			s.Offsets[o.Partition] = o.Offset

@@ -36,7 +36,7 @@ func (k *Kafka) CommittedOffsetsFrom(
 		return nil, k.WrapErr("fetching offsets of group "+phrase.Group(group), err)
 	}
 
-	if err := k.resolveStarts(ctx, offsets); err != nil {
+	if err := k.ResolveStarts(ctx, offsets); err != nil {
 		return nil, fmt.Errorf("group %s: %w", phrase.Group(group), err)
 	}
 
@@ -51,8 +51,8 @@ func (k *Kafka) CommittedOffsetsFrom(
 	return committed, nil
 }
 
-// resolveStarts replaces each [group.StartOfLog] by the offset that it stands for, unless its partition is gone.
-func (k *Kafka) resolveStarts(ctx context.Context, offsets []group.Offset) error {
+// ResolveStarts replaces each [group.StartOfLog] by the offset that it stands for, unless its partition is gone.
+func (k *Kafka) ResolveStarts(ctx context.Context, offsets []group.Offset) error {
 	var topics []string
 	for _, o := range offsets {
 		if o.Offset == group.StartOfLog && !slices.Contains(topics, o.Topic) {
