@@ -50,6 +50,7 @@ func TestClientsStartedDuringUpstreamHangWaitForIt(t *testing.T) {
 	wait.NoError(t, func() error {
 		return rig.DialRaw(t, s.Addr()).SimpleCommit("hang-known", known, 1)
 	})
+	rig.Check(t, rig.DialRaw(t, s.Addr()).SimpleCommit("hang-known", known, 2)) // Kafka hangs before it has this one
 
 	rig.Check(t, k.Brokers[0].Signal(syscall.SIGSTOP))
 	defer func() { _ = k.Brokers[0].Signal(syscall.SIGCONT) }()
