@@ -3,11 +3,13 @@ package lookup
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // OwnPrefix starts the name of every group and topic that sidecars keep for themselves. The cluster's name follows.
@@ -43,6 +45,11 @@ func FetchPauses(ctx context.Context, upstream api.Requester, cluster, id string
 	return newest, err
 }
 
+// IsPausesGroupRefused reports whether an error means that the login cannot use a PausesGroup at all.
+func IsPausesGroupRefused(err error) bool {
+	return api.IsDenied(err) || errors.Is(err, kerr.InvalidGroupID)
+}
+
 // PauseRow is where versions up to 0.9.0 have stored the pauses: in the group itself, as the metadata of the offset -1.
 var PauseRow = group.Partition{Topic: group.OffsetsTopic}
 
@@ -68,7 +75,7 @@ func (s SavedPauses) Or(row *string) string {
 // VisiblePauses returns the pauses that a sidecar cluster has saved for a group, as far as the login may see them.
 func VisiblePauses(ctx context.Context, upstream api.Requester, cluster, id string, row *string) (*group.Control, error) {
 	saved, err := FetchPauses(ctx, upstream, cluster, id)
-	if err != nil && !api.IsRejection(err) {
+	if err != nil && !IsPausesGroupRefused(err) {
 		return nil, err
 	}
 

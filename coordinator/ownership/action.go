@@ -83,6 +83,7 @@ type Action struct {
 	MayBeOtherType   bool // nothing suggests that the group is a classic one
 	Fenced           bool // someone has taken the placeholder over, so one without a cluster id is theirs
 	WithPauses       bool // add the copy of the group's pauses
+	NeedsPauses      bool // wait for that, however long it takes
 	WithConfig       bool // add the group's consumer.* configuration
 	WithLogStarts    bool // add the start of each partition of Topics, and of the topics in which it has offsets
 	ProbeProtocol    bool // if the group has members, find out whether the cluster supports KIP-848

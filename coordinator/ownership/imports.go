@@ -221,6 +221,7 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 		ProbeOffsetTopic: record.state == notImported && m.hasFailedFor(e, probeAfter),
 		WithLogStarts:    mayRewind || e.sync.needsLogStarts,
 		WithPauses:       m.readsPauses(e, record),
+		NeedsPauses:      m.mayLackPauses(e.id, record),
 		Fenced:           e.claim.fenced,
 	}
 

@@ -55,7 +55,7 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 		return false
 	}
 	m.noteMerge(e, mg, wanted)
-	e.pauses.noteRead(a, r)
+	e.pauses.noteRead(a, r, m.now)
 	m.findChanges(e, a, r)
 	return true
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 )
 
 // A mirrored group's pauses are copied to the upstream cluster, and come back with its first import. So they survive
@@ -35,7 +36,7 @@ type pauseCopy struct {
 	err    error
 }
 
-func (c *pauseCopy) noteRead(a *Action, r *Result) {
+func (c *pauseCopy) noteRead(a *Action, r *Result, now time.Time) {
 	if !c.rowRemoved {
 		c.row = r.PauseRow
 	}
@@ -43,6 +44,12 @@ func (c *pauseCopy) noteRead(a *Action, r *Result) {
 		c.wasRead = true
 		c.isUnsure = r.ConfigErr != nil
 		c.stored = r.Pauses
+	}
+
+	// The next attempt, which is part of a write, would most likely fail too.
+	if a.WithPauses && c.isUnsure {
+		c.err = r.ConfigErr
+		c.sentAt = now
 	}
 
 	// Pauses from the row have yet to be stored.
@@ -54,7 +61,7 @@ func (c *pauseCopy) noteRead(a *Action, r *Result) {
 // noteWrite records the outcome of a write.
 func (c *pauseCopy) noteWrite(a *Action, err error, now time.Time) {
 	// Sidecars that cannot save a pause have none to empty.
-	if a.Pauses == "" && c.stored == "" && api.IsRejection(err) {
+	if a.Pauses == "" && c.stored == "" && lookup.IsPausesGroupRefused(err) {
 		err = nil
 	}
 
@@ -146,8 +153,14 @@ func (m *Machine) pausesAreDue(e *entry) bool {
 		return true
 	}
 
+	// A commit that waits goes before a repetition, which may hang again.
+	if e.sync.awaited {
+		return false
+	}
+
 	wait := pauseRewriteEvery
-	if copied.err != nil && !api.IsRejection(copied.err) {
+	isKnownToDiffer := local != copied.stored || copied.row != nil
+	if isKnownToDiffer && !api.IsRejection(copied.err) {
 		wait = MaxRetryInUse
 	}
 	return m.lifecycle == running && m.dueOrRevisit(e, copied.sentAt.Add(wait))

@@ -1,12 +1,12 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -29,8 +29,13 @@ func (m *Mirror) readWithPauses(ctx context.Context, a *ownership.Action, r *own
 		return err
 	}
 
+	// That group has another coordinator, which must not hold up a group that can do without it.
+	if !a.NeedsPauses {
+		defer time.AfterFunc(refreshTimeout, cancel).Stop()
+	}
+
 	// Sidecars that may not use that group have saved nothing in it.
-	if err := wait(); !api.IsRejection(err) {
+	if err := wait(); !lookup.IsPausesGroupRefused(err) {
 		r.ConfigErr = err
 	}
 	r.Pauses = saved.Or(r.PauseRow)
@@ -44,7 +49,7 @@ func (m *Mirror) writePauses(ctx context.Context, a *ownership.Action) error {
 	// The row is the only copy of a pause that could not be saved.
 	mayRemoveRow := a.PauseRow != nil && (err == nil || a.Pauses == "")
 	if mayRemoveRow {
-		err = errors.Join(m.removePauseRow(ctx, a), err)
+		return cmp.Or(m.removePauseRow(ctx, a), err)
 	}
 	return err
 }

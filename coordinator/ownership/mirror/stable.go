@@ -168,7 +168,7 @@ func (s *stableOffsets) mergeInto(r *ownership.Result) {
 		if i, isListed := positions[o.Partition]; isListed {
 			r.Offsets[i] = o
 		} else {
-			// It was committed between the two fetches.
+			// It has changed between the two fetches, so either result will do.
 			r.Offsets = append(r.Offsets, o)
 		}
 	}

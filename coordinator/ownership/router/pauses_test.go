@@ -120,7 +120,7 @@ func TestResumeIsCopiedAfterAFailover(t *testing.T) {
 		expectCopy(w, 0, true)
 
 		w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
-		expectCopy(w, 10*time.Second, false)
+		expectCopy(w, time.Minute, false)
 	})
 }
 
@@ -177,14 +177,48 @@ func TestPausesAreImportedWithNewGroup(t *testing.T) {
 }
 
 func TestNewGroupWaitsUntilItsPausesCanBeRead(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		savePauses(w, wholeGroup)
-		w.Upstream.Reject(pausesGroup, kerr.CoordinatorLoadInProgress.Code, func(kmsg.Request) bool { return true })
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+	for _, failure := range []*kerr.Error{kerr.CoordinatorLoadInProgress, kerr.UnknownServerError} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			savePauses(w, wholeGroup)
+			w.Upstream.Reject(pausesGroup, failure.Code, func(kmsg.Request) bool { return true })
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
 
-		w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
+			w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+			expectPaused(w, true)
+		})
+	}
+}
+
+func TestHungCoordinatorOfThePausesDoesNotHoldUpAKnownGroup(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 100), time.Second), "NONE")
+		w.Upstream.WithLock(func() {
+			w.Upstream.Hangs = func(req kmsg.Request) bool { return slices.Contains(api.GroupsOf(req), pausesGroup) }
+		})
+		w.StartFailover()
+		for offset := int64(99); offset > 50; offset-- {
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), 2*time.Second), "NONE")
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestResumeIsNotConfirmedWhileTheRowHasThePause(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		writeRow(w, `{"pauses":[{"topic":"orders","partition":0}]}`)
+		w.Upstream.Reject(pausesGroup, kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
-		expectPaused(w, true)
+		time.Sleep(time.Minute)
+
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["OffsetCommit"] = kerr.RequestTimedOut.Code })
+		expectCommand(w, group.ResumeAction, "NONE", "")
+		time.Sleep(time.Second)
+		expectCommand(w, group.ResumeAction, "NONE", `"pending":true`)
+
+		w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
+		time.Sleep(10 * time.Second)
+		w.ExpectEqual(upstreamRows(w, "g"), "orders")
 	})
 }
 
