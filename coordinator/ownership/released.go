@@ -41,6 +41,9 @@ func (m *Machine) NoteUpstreamGroup(now time.Time, id string, g *UpstreamGroup) 
 		// A member that has just come through a sidecar may be about to join.
 		isQuiet := e == nil || now.Sub(e.migration.watch.relayedAt) >= AdoptAfter
 		return isQuiet && m.setOwner(m.entryOf(id), Owner{Phase: Local})
+	case g.HasOwnPlaceholder():
+		// It may be that of a namesake that has fenced ours, which only a Read can tell.
+		return false
 	case e != nil && e.obstacle.hasReaders():
 		m.clearObstacle(e)
 		return true
