@@ -16,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // The check must not fetch the group's offsets from a sidecar, which could trigger an import.
@@ -159,4 +160,33 @@ func TestTransactionalGroupStaysInTheSidecars(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Kafka hides a rebalancing group's topics, and without them its empty partitions get no offset.
+func TestAdoptWaitsForTheEndOfARebalance(t *testing.T) {
+	for rebalance, wantWarning := range map[time.Duration]bool{5 * time.Second: false, 15 * time.Second: true} {
+		memnet.Test(t, func(t *testing.T) {
+			kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+			cmdtest.FillTopic(t, kafka.Addrs()[0], "t")
+			cmdtest.Commit(t, kafka.Addrs()[0], "t", 5, "orders")
+			_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "passthrough")
+
+			stableAt := time.Now().Add(rebalance)
+			kafka.Cluster.ControlKey(int16(kmsg.DescribeGroups), func(req kmsg.Request) (kmsg.Response, error, bool) {
+				kafka.Cluster.KeepControl()
+				resp := req.ResponseKind().(*kmsg.DescribeGroupsResponse)
+				resp.Groups = []kmsg.DescribeGroupsResponseGroup{{
+					Group: "orders", State: "PreparingRebalance", ProtocolType: "consumer",
+					Members: []kmsg.DescribeGroupsResponseGroupMember{{MemberID: "slow"}},
+				}}
+				return resp, nil, req.(*kmsg.DescribeGroupsRequest).Groups[0] == "orders" && time.Now().Before(stableAt)
+			})
+
+			code, out, stderr := call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "adopt", "orders", "--execute")
+			hasWarned := strings.Contains(out+stderr, "keeps rebalancing")
+			if code != exit.OK || hasWarned != wantWarning || (!wantWarning && time.Now().Before(stableAt)) {
+				t.Errorf("with a rebalance of %v: exit code %d, %v before its end\n%s%s", rebalance, code, time.Until(stableAt), out, stderr)
+			}
+		})
+	}
 }

@@ -90,6 +90,9 @@ func (m *migration) run() error {
 	mode := sidecars.ValidateOnly
 	if c.Bool("execute") {
 		mode = sidecars.CarryOut
+		if m.to == sidecars.OwnerSidecars {
+			m.awaitRebalances(ctx)
+		}
 	}
 	if len(m.groups) > 0 {
 		m.update(client.Migrate(ctx, m.to, m.groups, mode))

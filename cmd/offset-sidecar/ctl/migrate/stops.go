@@ -4,15 +4,42 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 )
 
 // reportsTimeout limits the time for the reports on all groups, which a migration can do without.
 const reportsTimeout = 2 * time.Second
+
+// rebalanceWait limits how long an adoption waits for rebalances, which a hung member prolongs by minutes.
+const rebalanceWait = 10 * time.Second
+
+// awaitRebalances waits until no group is rebalancing upstream. Kafka then hides a classic group's topics, so the sidecars
+// could not give its empty partitions an offset.
+func (m *migration) awaitRebalances(ctx context.Context) {
+	deadline := time.Now().Add(rebalanceWait)
+	for _, id := range m.groups {
+		for m.isRebalancingUpstream(ctx, id) {
+			if time.Now().After(deadline) || !sleep.For(ctx, 200*time.Millisecond) {
+				m.warn(id, "it keeps rebalancing, so where it has no offset, a consumer with auto.offset.reset=latest "+
+					"skips the records that arrive during the migration")
+				break
+			}
+		}
+	}
+}
+
+func (m *migration) isRebalancingUpstream(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, reportsTimeout)
+	defer cancel()
+	r := m.client.OptionalReport(ctx, id)
+	return r.Home == ownership.Upstream.String() && strings.HasSuffix(r.State, "Rebalance")
+}
 
 // printWhoStops prints which members stop for the migration, and which would hold it up.
 func (m *migration) printWhoStops(ctx context.Context) {
