@@ -6,6 +6,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -32,7 +33,7 @@ func groupsAdvance(c *subcommand.Invocation, result *resetResult) error {
 	}
 
 	var state *production.State
-	positions := func(ctx context.Context, client *sidecars.Client, _ *skipped) (wanted []position, err error) {
+	positions := func(ctx context.Context, client *sidecars.Client, _ *offsets.Skipped) (wanted []offsets.Position, err error) {
 		if state, err = productionClient(ctx, c, client).Read(ctx); err != nil {
 			return nil, err
 		}
@@ -40,7 +41,7 @@ func groupsAdvance(c *subcommand.Invocation, result *resetResult) error {
 			return nil, err
 		}
 		for _, r := range spans {
-			wanted = append(wanted, position{Group: c.Args[0], Topic: r.Topic, Partition: r.Partition, Offset: r.Stop})
+			wanted = append(wanted, offsets.Position{Group: c.Args[0], Topic: r.Topic, Partition: r.Partition, Offset: r.Stop})
 		}
 		return wanted, nil
 	}

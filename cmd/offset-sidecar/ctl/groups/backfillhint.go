@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -32,12 +33,12 @@ func describeRanges(ranges rangefile.Ranges) string {
 }
 
 // printSaveHint mentions --save if a plan without it skips records.
-func printSaveHint(c *subcommand.Invocation, from origin, changes []change) {
+func printSaveHint(c *subcommand.Invocation, from origin, changes []offsets.Change) {
 	isCovered := c.IsSet("save") || from == fromBackfill
-	if isCovered || !slices.ContainsFunc(changes, func(c change) bool { return c.movesForward() }) {
+	if isCovered || !slices.ContainsFunc(changes, func(c offsets.Change) bool { return c.MovesForward() }) {
 		return
 	}
-	if from == fromSeek && skipsNamedRecord(c, len(changes)) && changes[0].Offset == changes[0].oldOffset+1 {
+	if from == fromSeek && skipsNamedRecord(c, len(changes)) && changes[0].Offset == changes[0].OldOffset+1 {
 		return
 	}
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -16,11 +17,11 @@ import (
 // changePlan is the result of comparing the wanted positions with the committed offsets.
 type changePlan struct {
 	// changes has the positions that differ, sorted by group. It includes the blocked ones.
-	changes []change
+	changes []offsets.Change
 	// alreadyCorrect counts the positions that do not differ.
 	alreadyCorrect int
 	// recommits has those of them that are in existing groups without members. See [recommit].
-	recommits []position
+	recommits []offsets.Position
 	// newGroups has the groups that would be created, in order.
 	newGroups []string
 	// lookalikes has the other new groups, whose names look like those of existing ones.
@@ -30,10 +31,10 @@ type changePlan struct {
 // planChanges returns what it takes to reach the wanted positions. Like Kafka, it refuses to change a group that has
 // members.
 func planChanges(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, wanted []position, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, wanted []offsets.Position, skips *offsets.Skipped,
 ) (*changePlan, error) {
 	progress := c.Progress("groups compared")
-	groups := byGroup(wanted)
+	groups := offsets.ByGroup(wanted)
 	names := slices.Sorted(maps.Keys(groups))
 	listed, isConclusive, err := client.Kafka.FindGroups(ctx, names...)
 	if err != nil {
@@ -46,7 +47,7 @@ func planChanges(
 	}
 
 	plan := &changePlan{}
-	err = eachGroup(ctx, names, skips, progress, func(name string) error {
+	err = offsets.EachGroup(ctx, names, skips, progress, func(name string) error {
 		current, err := readCurrentGroup(ctx, client.Kafka, name, listed, isConclusive)
 		if err != nil {
 			return err
@@ -65,26 +66,26 @@ func planChanges(
 		hasChanges := plan.addGroup(groups[name], current, skips)
 		if hasChanges && current.hasMembers() {
 			hint := liveHint(ctx, c, client, groups[name][0])
-			skips.addGroup(name, inUseError(ctx, c, client, name, current.members, hint))
+			skips.AddGroup(name, inUseError(ctx, c, client, name, current.members, hint))
 		}
 		return nil
 	})
 	return plan, err
 }
 
-// addGroup adds the wanted positions of one group. It reports whether it has added a change.
-func (plan *changePlan) addGroup(wanted []position, current *currentGroup, skips *skipped) (hasChanges bool) {
+// AddGroup adds the wanted positions of one group. It reports whether it has added a change.
+func (plan *changePlan) addGroup(wanted []offsets.Position, current *currentGroup, skips *offsets.Skipped) (hasChanges bool) {
 	for _, p := range wanted {
 		switch {
-		case p.matches(current.committed):
+		case p.Matches(current.committed):
 			plan.addCorrect(p, current)
-		case p.unavailableErr != nil:
-			skips.addPartition(p, "%v", p.unavailableErr)
+		case p.UnavailableErr != nil:
+			skips.AddPartition(p, "%v", p.UnavailableErr)
 		default:
-			plan.changes = append(plan.changes, change{
-				position:  p,
-				oldOffset: offsetIn(current.committed, p.Topic, p.Partition),
-				isBlocked: current.hasMembers(),
+			plan.changes = append(plan.changes, offsets.Change{
+				Position:  p,
+				OldOffset: offsets.In(current.committed, p.Topic, p.Partition),
+				IsBlocked: current.hasMembers(),
 			})
 			hasChanges = true
 		}
@@ -93,7 +94,7 @@ func (plan *changePlan) addGroup(wanted []position, current *currentGroup, skips
 }
 
 // addCorrect adds a position that the group already has.
-func (plan *changePlan) addCorrect(p position, current *currentGroup) {
+func (plan *changePlan) addCorrect(p offsets.Position, current *currentGroup) {
 	plan.alreadyCorrect++
 
 	// Committing it again would create a group that does not exist, and be refused in one that has members.
@@ -107,8 +108,8 @@ func (plan *changePlan) addCorrect(p position, current *currentGroup) {
 }
 
 // unblocked returns the changes that can be committed.
-func (plan *changePlan) unblocked() []change {
-	return slices.DeleteFunc(slices.Clone(plan.changes), func(c change) bool { return c.isBlocked })
+func (plan *changePlan) unblocked() []offsets.Change {
+	return slices.DeleteFunc(slices.Clone(plan.changes), func(c offsets.Change) bool { return c.IsBlocked })
 }
 
 // currentGroup is a group as it is before a change.

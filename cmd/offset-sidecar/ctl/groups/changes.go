@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -41,7 +42,7 @@ type reset struct {
 	from       origin
 	result     *resetResult
 	// skips is the result's list of failures, which also end up in the subcommand's error.
-	skips *skipped
+	skips *offsets.Skipped
 }
 
 func newReset(c *subcommand.Invocation, client *sidecars.Client, from origin, result *resetResult) *reset {
@@ -52,7 +53,7 @@ func newReset(c *subcommand.Invocation, client *sidecars.Client, from origin, re
 // because members can still commit until then.
 func resetGroup(
 	c *subcommand.Invocation, group string, from origin, result *resetResult,
-	find func(context.Context, *sidecars.Client, *skipped) ([]position, error),
+	find func(context.Context, *sidecars.Client, *offsets.Skipped) ([]offsets.Position, error),
 ) error {
 	use := sidecars.AdminIfNamed
 	if from == fromHistory {
@@ -77,7 +78,7 @@ func resetGroup(
 }
 
 // apply commits the wanted positions and verifies them or, without --execute, prints what would change.
-func (r *reset) apply(ctx context.Context, wanted []position) error {
+func (r *reset) apply(ctx context.Context, wanted []offsets.Position) error {
 	wanted, err := dropInvalid(ctx, r.client.Kafka, wanted, r.from, r.skips)
 	if err != nil {
 		return err
@@ -90,11 +91,11 @@ func (r *reset) apply(ctx context.Context, wanted []position) error {
 		return r.applyLive(ctx, wanted)
 	}
 	succeeded, err := r.applyStopped(ctx, wanted)
-	return cmp.Or(err, r.skips.err(succeeded))
+	return cmp.Or(err, r.skips.Err(succeeded))
 }
 
 // applyStopped is apply for valid positions of groups without members. It reports whether any succeeded.
-func (r *reset) applyStopped(ctx context.Context, wanted []position) (succeeded bool, err error) {
+func (r *reset) applyStopped(ctx context.Context, wanted []offsets.Position) (succeeded bool, err error) {
 	c := r.invocation
 	plan, err := planChanges(ctx, c, r.client, wanted, r.skips)
 	if err != nil {
@@ -123,13 +124,13 @@ func (r *reset) applyStopped(ctx context.Context, wanted []position) (succeeded 
 	done, err := r.executePlan(ctx, plan, wanted)
 
 	// The offsets that were already correct are awaited too: an earlier run may have ended before they were mirrored.
-	awaitMirrored(ctx, c, r.client, slices.Concat(plan.recommits, newPositions(done)), r.skips)
+	awaitMirrored(ctx, c, r.client, slices.Concat(plan.recommits, offsets.NewPositions(done)), r.skips)
 	return len(done) > 0 || plan.alreadyCorrect > 0, err
 }
 
 // executePlan commits a plan, and prints the result and how to undo it. It returns the changes that took effect, even
 // with an error.
-func (r *reset) executePlan(ctx context.Context, plan *changePlan, wanted []position) (done []change, err error) {
+func (r *reset) executePlan(ctx context.Context, plan *changePlan, wanted []offsets.Position) (done []offsets.Change, err error) {
 	c := r.invocation
 	if err := recommit(ctx, c, r.client.Kafka, plan.recommits, r.skips); err != nil {
 		return nil, err
@@ -141,7 +142,7 @@ func (r *reset) executePlan(ctx context.Context, plan *changePlan, wanted []posi
 	}
 
 	before := undoPoint()
-	done, err = commit(ctx, r.client.Kafka, changes, byGroup(wanted), r.skips, c.Progress("groups committed"))
+	done, err = commit(ctx, r.client.Kafka, changes, offsets.ByGroup(wanted), r.skips, c.Progress("groups committed"))
 	r.record(ctx, done)
 
 	writeRows(c.Stdout, r.result.putRows(rowsOf(done, rowChanged)), "")
@@ -155,8 +156,8 @@ func (r *reset) executePlan(ctx context.Context, plan *changePlan, wanted []posi
 }
 
 // record adds an event to each group whose offsets were changed.
-func (r *reset) record(ctx context.Context, done []change) {
-	groups := byGroup(newPositions(done))
+func (r *reset) record(ctx context.Context, done []offsets.Change) {
+	groups := offsets.ByGroup(offsets.NewPositions(done))
 	var events []audit.Change
 	for _, id := range slices.Sorted(maps.Keys(groups)) {
 		event := audit.Change{Group: id, Command: r.from.eventCommand()}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -19,7 +20,7 @@ func groupsClone(c *subcommand.Invocation, result *resetResult) error {
 	source := c.Args[0]
 	destination := c.Args[1]
 
-	positions := func(ctx context.Context, client *sidecars.Client, skips *skipped) ([]position, error) {
+	positions := func(ctx context.Context, client *sidecars.Client, skips *offsets.Skipped) ([]offsets.Position, error) {
 		if _, err := findGroup(ctx, client.Kafka, source); err != nil {
 			return nil, err
 		}
@@ -28,7 +29,7 @@ func groupsClone(c *subcommand.Invocation, result *resetResult) error {
 			return nil, err
 		}
 
-		wanted := positionsOf(destination, committed)
+		wanted := offsets.PositionsOf(destination, committed)
 		if len(wanted) == 0 {
 			return nil, fmt.Errorf("group %s has no committed offsets", phrase.Group(source))
 		}
@@ -40,12 +41,12 @@ func groupsClone(c *subcommand.Invocation, result *resetResult) error {
 // reportLeftovers adds to skips the partitions in which a clone would keep an offset that its source does not have.
 func reportLeftovers(
 	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, destination string,
-	cloned kadm.OffsetResponses, skips *skipped,
+	cloned kadm.OffsetResponses, skips *offsets.Skipped,
 ) error {
 	existing, err := k.CommittedOffsets(ctx, destination)
-	for _, p := range positionsOf(destination, existing) {
-		if offsetIn(cloned, p.Topic, p.Partition) == noOffset {
-			skips.addPartition(p, "keeps its own offset, because the source has none; for an exact copy, "+
+	for _, p := range offsets.PositionsOf(destination, existing) {
+		if offsets.In(cloned, p.Topic, p.Partition) == offsets.None {
+			skips.AddPartition(p, "keeps its own offset, because the source has none; for an exact copy, "+
 				"first run %s", changingCommand(c, "delete", destination).Inline())
 		}
 	}

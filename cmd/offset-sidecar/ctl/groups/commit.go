@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -24,15 +25,15 @@ const (
 // commit applies the changes group by group, and returns those that took effect. wanted has all the positions that the
 // groups should have afterward, changed or not.
 func commit(
-	ctx context.Context, k *remote.Kafka, changes []change, wanted map[string][]position, skips *skipped,
+	ctx context.Context, k *remote.Kafka, changes []offsets.Change, wanted map[string][]offsets.Position, skips *offsets.Skipped,
 	progress func(done, of int),
-) (done []change, err error) {
-	groups := map[string][]change{}
+) (done []offsets.Change, err error) {
+	groups := map[string][]offsets.Change{}
 	for _, c := range changes {
 		groups[c.Group] = append(groups[c.Group], c)
 	}
 
-	err = eachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
+	err = offsets.EachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
 		verified, err := commitAndVerify(ctx, k, name, groups[name], wanted[name], skips)
 		done = append(done, verified...)
 		return err
@@ -43,12 +44,12 @@ func commit(
 // commitAndVerify commits the changes of one group, reads its offsets back, and returns the changes that took effect.
 // It adds to skips each wanted position that was refused, or that another client has overwritten.
 func commitAndVerify(
-	ctx context.Context, k *remote.Kafka, id string, changes []change, wanted []position, skips *skipped,
-) (done []change, err error) {
+	ctx context.Context, k *remote.Kafka, id string, changes []offsets.Change, wanted []offsets.Position, skips *offsets.Skipped,
+) (done []offsets.Change, err error) {
 	refused := map[group.Partition]bool{}
-	commitErr := commitGroup(ctx, k, id, newPositions(changes), func(p position, why error) {
-		refused[p.topicPartition()] = true
-		skips.addPartition(p, "%v", why)
+	commitErr := commitGroup(ctx, k, id, offsets.NewPositions(changes), func(p offsets.Position, why error) {
+		refused[p.TopicPartition()] = true
+		skips.AddPartition(p, "%v", why)
 	})
 
 	// Some batches may have been stored even if the commit has failed.
@@ -57,7 +58,7 @@ func commitAndVerify(
 		return nil, cmp.Or(commitErr, err)
 	}
 	for _, c := range changes {
-		if c.matches(committed) {
+		if c.Matches(committed) {
 			done = append(done, c)
 		}
 	}
@@ -66,10 +67,10 @@ func commitAndVerify(
 	}
 
 	for _, p := range wanted {
-		wasLeftOut := p.unavailableErr != nil || refused[p.topicPartition()]
-		if !wasLeftOut && !p.matches(committed) {
-			skips.addPartition(p, "committed %d but read back %s: another client is committing to this group",
-				p.Offset, offsetText(offsetIn(committed, p.Topic, p.Partition)))
+		wasLeftOut := p.UnavailableErr != nil || refused[p.TopicPartition()]
+		if !wasLeftOut && !p.Matches(committed) {
+			skips.AddPartition(p, "committed %d but read back %s: another client is committing to this group",
+				p.Offset, offsetText(offsets.In(committed, p.Topic, p.Partition)))
 		}
 	}
 	return done, nil
@@ -79,14 +80,14 @@ func commitAndVerify(
 // live seek has deferred, which would overwrite them later. It adds failures to skips, and returns an error if ctx is
 // done.
 func recommit(
-	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, correct []position, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, correct []offsets.Position, skips *offsets.Skipped,
 ) error {
 	const problem = "cannot commit the unchanged offsets again"
-	refuse := func(p position, why error) { skips.addPartition(p, "%s: %v", problem, why) }
+	refuse := func(p offsets.Position, why error) { skips.AddPartition(p, "%s: %v", problem, why) }
 
-	groups := byGroup(correct)
+	groups := offsets.ByGroup(correct)
 	progress := c.Progress("unchanged groups committed")
-	return eachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
+	return offsets.EachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
 		if err := commitGroup(ctx, k, name, groups[name], refuse); err != nil {
 			return fmt.Errorf("%s: %w", problem, err)
 		}
@@ -95,7 +96,7 @@ func recommit(
 }
 
 // commitGroup commits the positions of one group in batches, until a batch fails as a whole.
-func commitGroup(ctx context.Context, k *remote.Kafka, id string, all []position, refuse func(position, error)) error {
+func commitGroup(ctx context.Context, k *remote.Kafka, id string, all []offsets.Position, refuse func(offsets.Position, error)) error {
 	for len(all) > 0 {
 		batch := firstBatch(all)
 		if err := commitBatch(ctx, k, id, batch, refuse); err != nil {
@@ -107,7 +108,7 @@ func commitGroup(ctx context.Context, k *remote.Kafka, id string, all []position
 }
 
 // firstBatch returns the positions for one request. It includes the one that reaches a limit, so it is never empty.
-func firstBatch(all []position) []position {
+func firstBatch(all []offsets.Position) []offsets.Position {
 	metadataBytes := 0
 	for i, p := range all {
 		if i == maxCommitPartitions || metadataBytes >= maxCommitMetadataBytes {
@@ -121,7 +122,7 @@ func firstBatch(all []position) []position {
 // commitBatch sends one OffsetCommit request. It returns an error if the request fails as a whole, and otherwise calls
 // refuse for each partition that is rejected.
 func commitBatch(
-	ctx context.Context, k *remote.Kafka, id string, batch []position, refuse func(position, error),
+	ctx context.Context, k *remote.Kafka, id string, batch []offsets.Position, refuse func(offsets.Position, error),
 ) error {
 	offsets := kadm.Offsets{}
 	for _, p := range batch {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -49,15 +50,15 @@ func groupsDelete(c *subcommand.Invocation, result *resetResult) error {
 	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
 
 	if err := awaitDeletionMirrored(ctx, client, name); err != nil {
-		result.Skipped.addUnmirrored(name, err)
+		result.Skipped.AddUnmirrored(name, err)
 	}
 	printUndoOfDeletion(ctx, c, client, changes, before)
-	return result.Skipped.partialFailure()
+	return result.Skipped.PartialFailure()
 }
 
 // printUndoOfDeletion prints how to bring back the offsets that were deleted after the given time.
 func printUndoOfDeletion(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changes []change, before time.Time,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changes []offsets.Change, before time.Time,
 ) {
 	if len(changes) == 0 {
 		return
@@ -72,10 +73,10 @@ func printUndoOfDeletion(
 	}
 }
 
-// planDeletion returns a change to noOffset for each of a group's offsets. The group must exist and have no members.
+// planDeletion returns a change to offsets.None for each of a group's offsets. The group must exist and have no members.
 func planDeletion(
 	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, name string,
-) ([]change, error) {
+) ([]offsets.Change, error) {
 	if _, err := findGroup(ctx, client.Kafka, name); err != nil {
 		return nil, err
 	}
@@ -91,10 +92,10 @@ func planDeletion(
 	if err != nil {
 		return nil, err
 	}
-	var changes []change
+	var changes []offsets.Change
 	for _, o := range committed.Sorted() {
-		deleted := position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: noOffset}
-		changes = append(changes, change{position: deleted, oldOffset: o.At})
+		deleted := offsets.Position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: offsets.None}
+		changes = append(changes, offsets.Change{Position: deleted, OldOffset: o.At})
 	}
 	return changes, nil
 }

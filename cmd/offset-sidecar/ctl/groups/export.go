@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -41,7 +42,7 @@ func groupsExport(c *subcommand.Invocation) error {
 	}
 	defer done()
 
-	var skips skipped
+	var skips offsets.Skipped
 	all, err := exportPositions(ctx, c, client, &skips)
 	if err != nil {
 		return err
@@ -51,12 +52,12 @@ func groupsExport(c *subcommand.Invocation) error {
 	}
 
 	if c.String("output") == "" {
-		return cmp.Or(writePositions(c.DataOutput(), format, all), skips.err(len(all) > 0))
+		return cmp.Or(writePositions(c.DataOutput(), format, all), skips.Err(len(all) > 0))
 	}
 
 	// An export that has failed entirely must not replace the previous backup with an empty file.
 	if len(all) == 0 && len(skips) > 0 {
-		return skips.totalFailure()
+		return skips.TotalFailure()
 	}
 
 	if err := checkReplacement(ctx, c, client.Kafka, all); err != nil {
@@ -72,13 +73,13 @@ func groupsExport(c *subcommand.Invocation) error {
 	}
 
 	phrase.Fprintf(c.Stdout, "Exported %s of %s to %s\n",
-		phrase.Quantity(len(all), "offset"), phrase.Quantity(len(byGroup(all)), "group"), c.String("output"))
-	return skips.err(len(all) > 0)
+		phrase.Quantity(len(all), "offset"), phrase.Quantity(len(offsets.ByGroup(all)), "group"), c.String("output"))
+	return skips.Err(len(all) > 0)
 }
 
 // checkReplacement returns an error if the export would replace a backup with nothing, or drop one of its groups that
 // still has offsets. Sidecars that have started without data list only the groups that have used them since.
-func checkReplacement(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, all []position) error {
+func checkReplacement(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, all []offsets.Position) error {
 	path, old := regularFileAt(c.String("output"))
 	if old == nil {
 		return nil
@@ -87,7 +88,7 @@ func checkReplacement(ctx context.Context, c *subcommand.Invocation, k *remote.K
 	// A file that is no backup may be replaced, and the write reports one that is not accessible.
 	content, _ := os.ReadFile(path)
 	rows, _, _ := offsetfile.Read(path, content, "", "")
-	exported := byGroup(all)
+	exported := offsets.ByGroup(all)
 	isMissing := map[string]bool{}
 	for _, row := range rows {
 		if exported[row.Group] == nil && matchesAny(c.StringSlice("group"), row.Group) {
@@ -118,15 +119,15 @@ func mayHaveOffsets(ctx context.Context, k *remote.Kafka, id string) bool {
 	if err != nil || len(committed) == 0 {
 		return err != nil
 	}
-	existing, err := dropMissingPartitions(ctx, k, positionsOf(id, committed), new(skipped))
+	existing, err := dropMissingPartitions(ctx, k, offsets.PositionsOf(id, committed), new(offsets.Skipped))
 	return err != nil || len(existing) > 0
 }
 
 // dropNonUTF8Groups removes the positions whose group id JSON would alter, so that an import would miss the group.
-func dropNonUTF8Groups(all []position, skips *skipped) (kept []position) {
+func dropNonUTF8Groups(all []offsets.Position, skips *offsets.Skipped) (kept []offsets.Position) {
 	for _, p := range all {
 		if !utf8.ValidString(p.Group) {
-			skips.addPartition(p, "the group id is not valid UTF-8, which JSON requires; use --format csv")
+			skips.AddPartition(p, "the group id is not valid UTF-8, which JSON requires; use --format csv")
 			continue
 		}
 		kept = append(kept, p)
@@ -150,7 +151,7 @@ func formatOf(c *subcommand.Invocation, path string) (string, error) {
 	return format, nil
 }
 
-func writePositions(w io.Writer, format string, all []position) error {
+func writePositions(w io.Writer, format string, all []offsets.Position) error {
 	var rows []offsetfile.Position
 	for _, p := range all {
 		rows = append(rows, offsetfile.Position{
@@ -163,8 +164,8 @@ func writePositions(w io.Writer, format string, all []position) error {
 // exportPositions returns the positions that 'groups export' writes. During an upstream outage, those are the ones that
 // the sidecars have stored.
 func exportPositions(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, skips *skipped,
-) ([]position, error) {
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, skips *offsets.Skipped,
+) ([]offsets.Position, error) {
 	patterns := c.StringSlice("group")
 	progress := c.Progress("groups read")
 
@@ -179,7 +180,7 @@ func exportPositions(
 		return dropMissingPartitions(ctx, client.Kafka, all, skips)
 	}
 
-	skips.add("groups whose offsets are kept upstream, and changes made directly in Kafka",
+	skips.Add("groups whose offsets are kept upstream, and changes made directly in Kafka",
 		errors.New("the upstream cluster is unreachable, so these are the offsets that the sidecars have stored"))
 	stored, err := client.Kafka.WithClientID(api.StoredOffsetsClientID)
 	if err != nil {
@@ -199,8 +200,8 @@ func reachesBroker(ctx context.Context, k *remote.Kafka) bool {
 
 // fetchPositions returns the committed offsets of the groups that match patterns.
 func fetchPositions(
-	ctx context.Context, client *sidecars.Client, patterns []string, skips *skipped, progress func(done, of int),
-) (all []position, err error) {
+	ctx context.Context, client *sidecars.Client, patterns []string, skips *offsets.Skipped, progress func(done, of int),
+) (all []offsets.Position, err error) {
 	listed, err := listMatching(ctx, client, patterns, skips)
 	if err != nil {
 		return nil, err
@@ -218,9 +219,9 @@ func fetchPositions(
 
 	for i, id := range ids {
 		if errs[i] != nil {
-			skips.addGroup(id, errs[i])
+			skips.AddGroup(id, errs[i])
 		}
-		all = append(all, positionsOf(id, committed[i])...)
+		all = append(all, offsets.PositionsOf(id, committed[i])...)
 	}
 	return all, nil
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -55,9 +56,9 @@ func suggestGroup(ctx context.Context, k *remote.Kafka, typed string) string {
 
 // allGroups lists the applications' groups, and adds to missing those that it cannot list.
 func allGroups(
-	ctx context.Context, client *sidecars.Client, missing *skipped,
+	ctx context.Context, client *sidecars.Client, missing *offsets.Skipped,
 ) (_ kadm.ListedGroups, complete bool, _ error) {
-	listed, complete, err := client.Kafka.Groups(ctx, missing.add)
+	listed, complete, err := client.Kafka.Groups(ctx, missing.Add)
 	if err != nil {
 		return nil, false, err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -29,7 +30,7 @@ type liveSeek struct {
 	cmd        group.Command
 	partitions []*partitionSeek
 	// widest has the changes from the lowest offsets at which the group could continue without this seek.
-	widest []change
+	widest []offsets.Change
 	// stalled has the names of the members in cmd.Stalled.
 	stalled []group.MemberName
 	members *memberWatch
@@ -64,7 +65,7 @@ func newLiveSeek(
 	for _, target := range cmd.Targets {
 		partition := partitionOf(target)
 
-		from := offsetIn(committed, target.Topic, target.Partition)
+		from := offsets.In(committed, target.Topic, target.Partition)
 		if target.OnlyForward {
 			target.Offset = max(target.Offset, from)
 		}
@@ -74,7 +75,7 @@ func newLiveSeek(
 		// A rewind that is not written yet is replaced by this seek.
 		widest := seek.asChange(s.group)
 		if earlier := earlierSeeks[partition]; earlier.Phase == group.Withheld {
-			widest.oldOffset = min(widest.oldOffset, earlier.Offset)
+			widest.OldOffset = min(widest.OldOffset, earlier.Offset)
 		}
 		s.widest = append(s.widest, widest)
 
@@ -115,7 +116,7 @@ func (s *liveSeek) isOpen() bool { return len(s.pending()) > 0 || !s.members.isS
 func (s *liveSeek) isPaused(p *partitionSeek) bool { return s.state.Control.Pauses.Has(p.id()) }
 
 // changes returns the seek as one change for each partition, whatever its outcome.
-func (s *liveSeek) changes() (all []change) {
+func (s *liveSeek) changes() (all []offsets.Change) {
 	for _, p := range s.partitions {
 		all = append(all, p.asChange(s.group))
 	}
@@ -309,10 +310,10 @@ func (s *liveSeek) stopWaiting(ctx context.Context) {
 }
 
 // collectOutcomes adds the partitions that have failed to skips, and reports whether any has succeeded.
-func (s *liveSeek) collectOutcomes(skips *skipped) (anySucceeded bool) {
+func (s *liveSeek) collectOutcomes(skips *offsets.Skipped) (anySucceeded bool) {
 	hasLostAll := s.members.hasLostAll()
 	if hasLostAll {
-		skips.addGroup(s.group, s.members.lostAllError())
+		skips.AddGroup(s.group, s.members.lostAllError())
 	}
 
 	for _, p := range s.partitions {
@@ -320,7 +321,7 @@ func (s *liveSeek) collectOutcomes(skips *skipped) (anySucceeded bool) {
 		case seekSucceeded:
 			anySucceeded = anySucceeded || !hasLostAll || p.Phase == group.Committed
 		case seekFailed:
-			skips.addPartition(p.asChange(s.group).position, "%s", p.explanation)
+			skips.AddPartition(p.asChange(s.group).Position, "%s", p.explanation)
 		}
 	}
 	return anySucceeded

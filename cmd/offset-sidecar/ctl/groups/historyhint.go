@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -94,7 +95,7 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 
 	plan.markDoubts()
 
-	var ignored skipped
+	var ignored offsets.Skipped
 	wanted, _ := plan.positions(&q, &ignored)
 	wanted, err = dropInvalid(ctx, client.Kafka, wanted, fromHistory, &ignored)
 	if err != nil {
@@ -109,12 +110,12 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 		start, err := logStart(w.Topic, w.Partition)
 		current, hasOffset := plan.current.Lookup(w.Topic, w.Partition)
 
-		isOldOffset := w.Offset == oldOffsets[w.topicPartition()]
+		isOldOffset := w.Offset == oldOffsets[w.TopicPartition()]
 		isReadable := err == nil && w.Offset >= start
 		goesBack := !hasOffset || w.Offset < current.At
 
 		// Without a topic id, deleted offsets are the only sign that their topic was deleted.
-		mayBeRecreated := w.topicID == nil && (!hasOffset || plan.kafka.Deleted[w.Topic])
+		mayBeRecreated := w.TopicID == nil && (!hasOffset || plan.kafka.Deleted[w.Topic])
 		if isOldOffset && isReadable && goesBack && !mayBeRecreated {
 			safe.add(w.Topic, w.Partition)
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -80,7 +81,7 @@ func importCluster(c *subcommand.Invocation, result *resetResult) error {
 	}
 	defer done()
 
-	topics := topicsOf(wanted)
+	topics := offsets.TopicsOf(wanted)
 
 	// The comparison comes first, because a copy with fewer partitions has the records of the others too.
 	if !c.Bool("trust-offsets") {
@@ -96,16 +97,16 @@ func importCluster(c *subcommand.Invocation, result *resetResult) error {
 		return err
 	}
 
-	kept := topicsOf(wanted)
+	kept := offsets.TopicsOf(wanted)
 	refused := slices.DeleteFunc(topics, func(topic string) bool { return slices.Contains(kept, topic) })
 	explainRenamedTopics(ctx, client.Kafka, source, refused, skips)
 	return importPositions(ctx, c, client, wanted, result)
 }
 
 func importPositions(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, wanted []position, result *resetResult,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, wanted []offsets.Position, result *resetResult,
 ) error {
-	ids := slices.Sorted(maps.Keys(byGroup(wanted)))
+	ids := slices.Sorted(maps.Keys(offsets.ByGroup(wanted)))
 	if err := waitUntilEmpty(ctx, c, client.Kafka, ids...); err != nil {
 		return err
 	}
@@ -113,7 +114,7 @@ func importPositions(
 }
 
 // readImportFile returns the positions to import from FILE, and prints how many rows it has read and ignored.
-func readImportFile(c *subcommand.Invocation, skips *skipped) ([]position, error) {
+func readImportFile(c *subcommand.Invocation, skips *offsets.Skipped) ([]offsets.Position, error) {
 	format, err := importFormat(c)
 	if err != nil {
 		return nil, err
@@ -128,36 +129,36 @@ func readImportFile(c *subcommand.Invocation, skips *skipped) ([]position, error
 		return nil, err
 	}
 
-	var all []position
+	var all []offsets.Position
 	for _, row := range rows {
-		all = append(all, position{
+		all = append(all, offsets.Position{
 			Group: row.Group, Topic: row.Topic, Partition: row.Partition, Offset: row.Offset, Metadata: row.Metadata,
-			fileLine: row.FileLine,
+			FileLine: row.FileLine,
 		})
 	}
 	phrase.Fprintf(c.Stdout, "%s: %s in %s",
-		path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(byGroup(all)), "group"))
+		path, phrase.Quantity(len(all), "row"), phrase.Quantity(len(offsets.ByGroup(all)), "group"))
 	if uncommittedRows > 0 {
 		phrase.Fprintf(c.Stdout, "; ignored %s without an offset", phrase.Quantity(uncommittedRows, "more row"))
 	}
 
 	// Kafka's tools list the sidecars' internal groups too.
-	all = slices.DeleteFunc(all, func(p position) bool {
+	all = slices.DeleteFunc(all, func(p offsets.Position) bool {
 		return strings.HasPrefix(p.Group, settings.InternalGroupPrefix)
 	})
 	if internal := len(rows) - len(all); internal > 0 {
 		phrase.Fprintf(c.Stdout, "; ignored %s of the sidecars' internal groups", phrase.Quantity(internal, "row"))
 	}
 
-	unmatched := unmatchedPatterns(patterns, slices.Collect(maps.Keys(byGroup(all))), path, "")
-	all = slices.DeleteFunc(all, func(p position) bool { return !matchesAny(patterns, p.Group) })
+	unmatched := unmatchedPatterns(patterns, slices.Collect(maps.Keys(offsets.ByGroup(all))), path, "")
+	all = slices.DeleteFunc(all, func(p offsets.Position) bool { return !matchesAny(patterns, p.Group) })
 	if len(patterns) > 0 {
 		phrase.Fprintf(c.Stdout, "; %d selected by --group", len(all))
 	}
 	fmt.Fprintln(c.Stdout)
 
 	if len(all) == 0 {
-		return nil, cmp.Or(unmatched.totalFailure(), fmt.Errorf("%s contains no offsets", path))
+		return nil, cmp.Or(unmatched.TotalFailure(), fmt.Errorf("%s contains no offsets", path))
 	}
 	*skips = append(*skips, unmatched...)
 	return all, nil

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -68,16 +69,16 @@ type groupTopic struct{ group, topic string }
 // dropOtherLogs removes the positions in the topics that may have other records at those offsets, and adds them to
 // skips.
 func dropOtherLogs(
-	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, source *remote.Kafka, all []position, skips *skipped,
-) ([]position, error) {
-	targetTopics, err := k.DescribeTopics(ctx, topicsOf(all))
+	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, source *remote.Kafka, all []offsets.Position, skips *offsets.Skipped,
+) ([]offsets.Position, error) {
+	targetTopics, err := k.DescribeTopics(ctx, offsets.TopicsOf(all))
 	if err != nil {
 		return nil, err
 	}
 
 	// After an error, no id is known. The reads then fail too.
-	sourceTopics, _ := source.DescribeTopics(ctx, topicsOf(all))
-	toCompare := slices.DeleteFunc(slices.Clone(all), func(p position) bool {
+	sourceTopics, _ := source.DescribeTopics(ctx, offsets.TopicsOf(all))
+	toCompare := slices.DeleteFunc(slices.Clone(all), func(p offsets.Position) bool {
 		id := sourceTopics[p.Topic].ID
 		isSameTopic := id != kadm.TopicID{} && id == targetTopics[p.Topic].ID
 
@@ -108,7 +109,7 @@ func dropOtherLogs(
 		}
 	}
 
-	var kept, differing, doubtful []position
+	var kept, differing, doubtful []offsets.Position
 	for _, p := range all {
 		switch {
 		case isOtherLog[p.Topic]:
@@ -119,8 +120,8 @@ func dropOtherLogs(
 			kept = append(kept, p)
 		}
 	}
-	logs.refuse(ctx, c, differing, skips, func(position) string { return "have other offsets at " + k.Label })
-	logs.refuse(ctx, c, doubtful, skips, func(p position) string {
+	logs.refuse(ctx, c, differing, skips, func(offsets.Position) string { return "have other offsets at " + k.Label })
+	logs.refuse(ctx, c, doubtful, skips, func(p offsets.Position) string {
 		return fmt.Sprintf("cannot be compared (%v)", unchecked[groupTopic{p.Group, p.Topic}])
 	})
 	return kept, nil
@@ -129,9 +130,9 @@ func dropOtherLogs(
 // refuse adds each group of the positions to skips, with the commands that move it instead. problem says what is
 // wrong with the records, given a group's first position.
 func (l *logComparison) refuse(
-	ctx context.Context, c *subcommand.Invocation, refused []position, skips *skipped, problem func(position) string,
+	ctx context.Context, c *subcommand.Invocation, refused []offsets.Position, skips *offsets.Skipped, problem func(offsets.Position) string,
 ) {
-	groups := byGroup(refused)
+	groups := offsets.ByGroup(refused)
 	for _, id := range slices.Sorted(maps.Keys(groups)) {
 		partitionsAt := map[string]selection{}
 		for target, at := range l.resumeTimes(ctx, groups[id]) {
@@ -147,15 +148,15 @@ func (l *logComparison) refuse(
 			slices.SortFunc(partitionsAt[to], func(a, b group.Target) int { return partitionOf(a).Compare(partitionOf(b)) })
 			seeks.WriteString("\n" + c.AddNext("seek_by_time", seekCommand(c, id, partitionsAt[to], to)))
 		}
-		skips.addGroup(id, fmt.Errorf("the records of %s %s, so the imported offsets "+
+		skips.AddGroup(id, fmt.Errorf("the records of %s %s, so the imported offsets "+
 			"could skip some (--trust-offsets imports them anyway). Move the group by time, which can repeat records:%s",
-			phrase.ShortList(topicsOf(groups[id]), " and "), problem(groups[id][0]), &seeks))
+			phrase.ShortList(offsets.TopicsOf(groups[id]), " and "), problem(groups[id][0]), &seeks))
 	}
 }
 
 // resumeTimes returns the time for each partition of one group. The records of a repartitioned topic can be in any
 // partition of the copy, so it gets its earliest time as a whole.
-func (l *logComparison) resumeTimes(ctx context.Context, positions []position) map[group.Target]time.Time {
+func (l *logComparison) resumeTimes(ctx context.Context, positions []offsets.Position) map[group.Target]time.Time {
 	times := map[group.Target]time.Time{}
 	for _, p := range slices.Concat(positions, l.unreadPartitions(ctx, positions)) {
 		target := group.Target{Topic: p.Topic, Partition: p.Partition}
@@ -178,16 +179,16 @@ func (l *logComparison) isRepartitioned(topic string) bool {
 
 // unreadPartitions returns the start of each partition of a repartitioned topic that has records, but none of one
 // group's positions.
-func (l *logComparison) unreadPartitions(ctx context.Context, positions []position) (starts []position) {
+func (l *logComparison) unreadPartitions(ctx context.Context, positions []offsets.Position) (starts []offsets.Position) {
 	hasOffset := map[group.Partition]bool{}
 	for _, p := range positions {
-		hasOffset[p.topicPartition()] = true
+		hasOffset[p.TopicPartition()] = true
 	}
 
-	for _, topic := range topicsOf(positions) {
+	for _, topic := range offsets.TopicsOf(positions) {
 		for index := range l.sourceTopics[topic].Partitions {
-			start := position{Topic: topic, Partition: index}
-			if l.isRepartitioned(topic) && !hasOffset[start.topicPartition()] && !l.at(ctx, start).isEmpty {
+			start := offsets.Position{Topic: topic, Partition: index}
+			if l.isRepartitioned(topic) && !hasOffset[start.TopicPartition()] && !l.at(ctx, start).isEmpty {
 				starts = append(starts, start)
 			}
 		}
@@ -196,14 +197,14 @@ func (l *logComparison) unreadPartitions(ctx context.Context, positions []positi
 }
 
 // at returns the result for a position. Only the first call for an offset reads the logs.
-func (l *logComparison) at(ctx context.Context, p position) compared {
-	key := logOffset{p.topicPartition(), p.Offset}
+func (l *logComparison) at(ctx context.Context, p offsets.Position) compared {
+	key := logOffset{p.TopicPartition(), p.Offset}
 	if result, isKnown := l.results[key]; isKnown {
 		return result
 	}
 
 	// In an outage, every offset would otherwise wait for its own timeout.
-	if l.spentFailing > maxFailureTime {
+	if l.spentFailing > offsets.MaxFailureTime {
 		return compared{err: errors.New("not attempted: earlier reads took too long to fail")}
 	}
 
@@ -216,7 +217,7 @@ func (l *logComparison) at(ctx context.Context, p position) compared {
 	return result
 }
 
-func (l *logComparison) compare(ctx context.Context, p position) compared {
+func (l *logComparison) compare(ctx context.Context, p offsets.Position) compared {
 	originals, err := readRaw(ctx, l.source, p, max(0, p.Offset-comparedAround))
 	if err != nil {
 		return compared{err: fmt.Errorf("cannot read them at %s: %w", l.source.Label, err)}
@@ -274,7 +275,7 @@ func hasSameContent(a, b *kgo.Record) bool {
 }
 
 // isCopiedElsewhere reports whether the target has a record, with its timestamp, at another offset.
-func (l *logComparison) isCopiedElsewhere(ctx context.Context, p position, original *kgo.Record) (bool, error) {
+func (l *logComparison) isCopiedElsewhere(ctx context.Context, p offsets.Position, original *kgo.Record) (bool, error) {
 	offsetOf, err := l.target.ListOffsets(ctx, max(0, original.Timestamp.UnixMilli()), p.Topic)
 	if err != nil {
 		return false, err
@@ -310,7 +311,7 @@ func resumeTime(records []peek.Record, offset int64) time.Time {
 }
 
 // readRaw reads the records that are compared, in the partition of p.
-func readRaw(ctx context.Context, k *remote.Kafka, p position, from int64) (*peek.Page, error) {
+func readRaw(ctx context.Context, k *remote.Kafka, p offsets.Position, from int64) (*peek.Page, error) {
 	return readPage(ctx, k, peek.Query{
 		Topic: p.Topic, Partition: p.Partition, Offset: from, Count: 2 * comparedAround, KeepRaw: true,
 	})

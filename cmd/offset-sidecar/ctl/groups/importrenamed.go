@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -17,20 +18,20 @@ import (
 
 // explainRenamedTopics adds a reason to skips for each refused topic that seems to have a renamed copy.
 // The target may have the old name too, because a client has created that topic.
-func explainRenamedTopics(ctx context.Context, target, source *remote.Kafka, refused []string, skips *skipped) {
+func explainRenamedTopics(ctx context.Context, target, source *remote.Kafka, refused []string, skips *offsets.Skipped) {
 	if len(refused) == 0 {
 		return
 	}
 
 	// A name that both clusters have is not the work of a copier.
-	added := userTopics(ctx, target)
-	for name := range userTopics(ctx, source) {
+	added := target.UserTopics(ctx)
+	for name := range source.UserTopics(ctx) {
 		delete(added, name)
 	}
 
 	for _, topic := range refused {
 		if hint := renamedCopyHint(topic, added); hint != "" {
-			skips.add("topic "+topic, errors.New(hint))
+			skips.Add("topic "+topic, errors.New(hint))
 		}
 	}
 }

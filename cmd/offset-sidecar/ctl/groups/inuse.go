@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -69,7 +70,7 @@ func hasConsumers(members []remote.Member) bool {
 }
 
 // liveHint returns the advice to add --live, if the subcommand has that flag and the sidecars would accept the seek.
-func liveHint(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, p position) string {
+func liveHint(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, p offsets.Position) string {
 	isLive, hasFlag := c.Value("live").(bool)
 	if !hasFlag || isLive {
 		return ""

@@ -12,6 +12,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -63,7 +64,7 @@ func groupsList(c *subcommand.Invocation) error {
 		fmt.Fprintln(c.Stderr, "warning: ignoring --observe, which is for a broker; sidecars always watch their groups")
 	}
 	if len(l.missing) > 0 {
-		return exit.PartialError(l.missing.list("the list is incomplete:"))
+		return exit.PartialError(l.missing.List("the list is incomplete:"))
 	}
 	return watching.err()
 }
@@ -76,9 +77,9 @@ type listing struct {
 	isAtBroker bool
 
 	// missing has the groups that may belong in the list, but are not in it or lack some values.
-	missing skipped
+	missing offsets.Skipped
 	// denied has the groups whose values ACLs hide, which is no failure.
-	denied skipped
+	denied offsets.Skipped
 }
 
 // fetchReaders lists the groups that read the selected topics. The sidecars' list names no topics, so the groups are
@@ -162,7 +163,7 @@ func (l *listing) fromBroker(
 		l.addRow(all, result, listed[result.Group])
 	}
 	if len(l.denied) > 0 {
-		fmt.Fprintln(c.Stderr, l.denied.list("warning: this login may not see all of these groups:"))
+		fmt.Fprintln(c.Stderr, l.denied.List("warning: this login may not see all of these groups:"))
 	}
 	if all.Observation != nil {
 		slices.SortStableFunc(all.Groups, compareWatched)
@@ -187,7 +188,7 @@ func (l *listing) readSelected(
 		switch {
 		case result.Err != nil && len(l.topics) > 0:
 			// It is unknown whether the group reads the topics, so it is reported instead of listed.
-			l.missing.add(phrase.Group(result.Group), result.Err)
+			l.missing.Add(phrase.Group(result.Group), result.Err)
 		case l.selects(result.Report):
 			selected = append(selected, result)
 		}
@@ -201,9 +202,9 @@ func (l *listing) addRow(all *report.List, result observe.Result, listed kadm.Li
 		isDenied := errors.Is(result.Err, kerr.GroupAuthorizationFailed) ||
 			errors.Is(result.Err, kerr.TopicAuthorizationFailed)
 		if isDenied {
-			l.denied.add(phrase.Group(result.Group), result.Err)
+			l.denied.Add(phrase.Group(result.Group), result.Err)
 		} else {
-			l.missing.add(phrase.Group(result.Group), result.Err)
+			l.missing.Add(phrase.Group(result.Group), result.Err)
 		}
 		all.Groups = append(all.Groups, unreadableRow(result.Report, listed))
 		return
@@ -215,7 +216,7 @@ func (l *listing) addRow(all *report.List, result observe.Result, listed kadm.Li
 	// Unlike Kafka, a sidecar keeps the offsets of a deleted topic for a while.
 	lacksLag := func(o group.OffsetDescription) bool { return o.Offset >= 0 && o.End == nil }
 	if l.isAtBroker && slices.ContainsFunc(result.Offsets, lacksLag) {
-		l.missing.add(phrase.Group(result.Group), errors.New("its lag is unknown"))
+		l.missing.Add(phrase.Group(result.Group), errors.New("its lag is unknown"))
 	}
 }
 

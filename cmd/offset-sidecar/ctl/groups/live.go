@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -49,10 +50,10 @@ func checkLiveFlags(c *subcommand.Invocation) error {
 }
 
 // applyLive is apply with --live. The positions must be valid.
-func (r *reset) applyLive(ctx context.Context, wanted []position) error {
+func (r *reset) applyLive(ctx context.Context, wanted []offsets.Position) error {
 	c := r.invocation
 	if len(wanted) == 0 {
-		return r.skips.totalFailure()
+		return r.skips.TotalFailure()
 	}
 	if err := r.client.CheckControl(ctx, wanted[0].Group, "--live"); err != nil {
 		return err
@@ -77,7 +78,7 @@ func (r *reset) applyLive(ctx context.Context, wanted []position) error {
 	}
 
 	if len(seeks) == 0 {
-		return r.skips.err(succeeded)
+		return r.skips.Err(succeeded)
 	}
 
 	// Only 'groups seek' has --save, and it changes a single group.
@@ -87,7 +88,7 @@ func (r *reset) applyLive(ctx context.Context, wanted []position) error {
 	}
 	if !c.Bool("execute") {
 		phrase.Fprintf(c.Stdout, "%s\n", subcommand.DryRunNotice(true))
-		return r.skips.partialFailure()
+		return r.skips.PartialFailure()
 	}
 
 	seekErr := r.runLiveSeeks(ctx, seeks, succeeded)
@@ -101,11 +102,11 @@ func (r *reset) applyLive(ctx context.Context, wanted []position) error {
 // planLiveSeeks plans and prints a seek for each group that the sidecars coordinate at present. It also returns the
 // positions of the other groups.
 func (r *reset) planLiveSeeks(
-	ctx context.Context, wanted []position,
-) (seeks []*liveSeek, uncoordinated []position, err error) {
+	ctx context.Context, wanted []offsets.Position,
+) (seeks []*liveSeek, uncoordinated []offsets.Position, err error) {
 	c := r.invocation
-	groups := byGroup(wanted)
-	err = eachGroup(ctx, slices.Sorted(maps.Keys(groups)), r.skips, c.Progress("groups checked"), func(id string) error {
+	groups := offsets.ByGroup(wanted)
+	err = offsets.EachGroup(ctx, slices.Sorted(maps.Keys(groups)), r.skips, c.Progress("groups checked"), func(id string) error {
 		targets := commandTargets(groups[id], r.skips)
 		if len(targets) == 0 {
 			return nil
@@ -130,10 +131,10 @@ func (r *reset) planLiveSeeks(
 
 // commandTargets returns the targets for the available positions, and adds the others to skips. A partition whose
 // committed offset is already correct is included, because its consumer may be further on.
-func commandTargets(wanted []position, skips *skipped) (targets []group.Target) {
+func commandTargets(wanted []offsets.Position, skips *offsets.Skipped) (targets []group.Target) {
 	for _, p := range wanted {
-		if p.unavailableErr != nil {
-			skips.addPartition(p, "%v", p.unavailableErr)
+		if p.UnavailableErr != nil {
+			skips.AddPartition(p, "%v", p.UnavailableErr)
 			continue
 		}
 		target := group.Target{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset, Metadata: p.Metadata}
@@ -196,7 +197,7 @@ func markForward(
 	}
 	for i, t := range targets {
 		end, err := endOf(t.Topic, t.Partition)
-		targets[i].OnlyForward = err == nil && offsetIn(committed, t.Topic, t.Partition) <= end
+		targets[i].OnlyForward = err == nil && offsets.In(committed, t.Topic, t.Partition) <= end
 	}
 	return nil
 }
@@ -209,17 +210,17 @@ func (r *reset) runLiveSeeks(ctx context.Context, seeks []*liveSeek, succeeded b
 	deadline := time.Now().Add(controlWait(c))
 	started, othersMayHaveStarted := startLiveSeeks(ctx, r.client, seeks, deadline, r.skips)
 	if len(started) == 0 && !othersMayHaveStarted {
-		return r.skips.err(succeeded)
+		return r.skips.Err(succeeded)
 	}
 	followLiveSeeks(ctx, r.client, started, deadline)
 
-	var changed []position
+	var changed []offsets.Position
 	for _, s := range started {
 		s.stopWaiting(ctx)
 		s.printResult(r.result.putRows(s.finalRows()))
 		anySucceeded := s.collectOutcomes(r.skips)
 		succeeded = succeeded || anySucceeded
-		changed = append(changed, newPositions(s.changes())...)
+		changed = append(changed, offsets.NewPositions(s.changes())...)
 	}
 	awaitMirrored(ctx, c, r.client, changed, r.skips)
 
@@ -228,24 +229,24 @@ func (r *reset) runLiveSeeks(ctx context.Context, seeks []*liveSeek, succeeded b
 	case len(*r.skips) == 0:
 		return nil
 	case succeeded:
-		return exit.PartialError(r.skips.list("not every partition has followed:"))
+		return exit.PartialError(r.skips.List("not every partition has followed:"))
 	}
-	return r.skips.list("no partition is known to have followed:")
+	return r.skips.List("no partition is known to have followed:")
 }
 
 // startLiveSeeks sends the seeks, returns those that were accepted, and adds the others to skips. Of the others, one
 // that got no response may have started too.
 func startLiveSeeks(
-	ctx context.Context, client *sidecars.Client, seeks []*liveSeek, deadline time.Time, skips *skipped,
+	ctx context.Context, client *sidecars.Client, seeks []*liveSeek, deadline time.Time, skips *offsets.Skipped,
 ) (started []*liveSeek, othersMayHaveStarted bool) {
 	for _, s := range seeks {
 		if ctx.Err() != nil {
-			skips.addGroup(s.group, errors.New("not attempted: interrupted"))
+			skips.AddGroup(s.group, errors.New("not attempted: interrupted"))
 			continue
 		}
 
 		if err := s.start(ctx, client, deadline); err != nil {
-			skips.addGroup(s.group, err)
+			skips.AddGroup(s.group, err)
 			if !sidecars.IsRefusal(err) {
 				othersMayHaveStarted = true
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -19,10 +20,10 @@ func (s *liveSeek) printPlan(ctx context.Context, k *remote.Kafka, from origin) 
 
 	var toReplay, toSkip int64
 	for _, c := range changes {
-		if c.movesForward() {
-			toSkip += c.Offset - c.oldOffset
-		} else if c.oldOffset >= 0 {
-			toReplay += c.oldOffset - c.Offset
+		if c.MovesForward() {
+			toSkip += c.Offset - c.OldOffset
+		} else if c.OldOffset >= 0 {
+			toReplay += c.OldOffset - c.Offset
 		}
 	}
 	phrase.Fprintf(out, "%s to replay and %d to skip, counted from the committed offsets.\n",
@@ -134,7 +135,7 @@ func (s *liveSeek) resultText(p *partitionSeek) string {
 
 // printUndo prints how to restore the offsets from before the seek, which the sidecars have recorded with it.
 func (s *liveSeek) printUndo() {
-	replaced := slices.DeleteFunc(s.changes(), func(c change) bool { return c.oldOffset < 0 })
+	replaced := slices.DeleteFunc(s.changes(), func(c offsets.Change) bool { return c.OldOffset < 0 })
 	if len(replaced) > 0 {
 		undo := undoCommand(s.invocation, queryOf(replaced), s.undoTo)
 		phrase.Fprintf(s.invocation.Stdout, "To undo: %s\n", s.invocation.AddUndo(undo))

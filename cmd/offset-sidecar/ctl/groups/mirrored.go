@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -23,9 +24,9 @@ var errUnconfirmed = errors.New("the upstream cluster has not confirmed it yet")
 // awaitMirrored waits until the upstream cluster has the changed offsets of mirrored groups, or adds the groups to
 // skips. A recovery can lose what only the sidecars have, and a lost rewind skips records.
 func awaitMirrored(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changed []position, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changed []offsets.Position, skips *offsets.Skipped,
 ) {
-	groups := byGroup(changed)
+	groups := offsets.ByGroup(changed)
 	progress := c.Progress("groups mirrored")
 	deadline := time.Now().Add(copyWait)
 
@@ -36,7 +37,7 @@ func awaitMirrored(
 			// The offsets were committed to Kafka itself.
 			return
 		case err != nil:
-			skips.addUnmirrored(id, err)
+			skips.AddUnmirrored(id, err)
 		default:
 			// Only progress extends the wait, so that an outage delays the command once, not once for each group.
 			deadline = time.Now().Add(copyWait)
@@ -47,7 +48,7 @@ func awaitMirrored(
 
 // awaitGroupMirrored is awaitMirrored for the positions of one group. It returns sidecars.ErrNotServed at a broker,
 // and otherwise why they are not confirmed.
-func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline time.Time, changed []position) error {
+func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline time.Time, changed []offsets.Position) error {
 	// Even after the deadline, every group is asked once.
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), time.Second))
 	defer cancel()
@@ -64,7 +65,7 @@ func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline t
 }
 
 // checkMirrored is one poll of awaitGroupMirrored. It returns errUnconfirmed if another one may succeed.
-func checkMirrored(ctx context.Context, client *sidecars.Client, changed []position) error {
+func checkMirrored(ctx context.Context, client *sidecars.Client, changed []offsets.Position) error {
 	state, err := client.State(ctx, changed[0].Group)
 	switch {
 	case errors.Is(err, sidecars.ErrOutdated):
@@ -85,10 +86,10 @@ func checkMirrored(ctx context.Context, client *sidecars.Client, changed []posit
 }
 
 // checkStillCommitted returns an error unless the positions of one group are its committed offsets.
-func checkStillCommitted(ctx context.Context, k *remote.Kafka, changed []position) error {
+func checkStillCommitted(ctx context.Context, k *remote.Kafka, changed []offsets.Position) error {
 	committed, err := k.CommittedOffsets(ctx, changed[0].Group)
 	for _, p := range changed {
-		if !p.matches(committed) {
+		if !p.Matches(committed) {
 			return cmp.Or(err, errors.New("the offsets have changed again"))
 		}
 	}
@@ -97,10 +98,10 @@ func checkStillCommitted(ctx context.Context, k *remote.Kafka, changed []positio
 
 // areMirrored reports whether the changes have reached the upstream cluster, given the offsets that still differ there.
 // A running consumer keeps its offset ahead of the copy, so any copy between the target and that offset will do.
-func areMirrored(changed []position, unmirrored []group.UnmirroredOffset) bool {
+func areMirrored(changed []offsets.Position, unmirrored []group.UnmirroredOffset) bool {
 	targets := map[group.Partition]int64{}
 	for _, p := range changed {
-		targets[p.topicPartition()] = p.Offset
+		targets[p.TopicPartition()] = p.Offset
 	}
 
 	for _, o := range unmirrored {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
@@ -24,7 +25,7 @@ type partitionSeek struct {
 
 	// fetchedAt is when the seek was first seen in that phase.
 	fetchedAt time.Time
-	// checkedEnd is the log end offset at which the log was last searched for a record to read, or noOffset.
+	// checkedEnd is the log end offset at which the log was last searched for a record to read, or offsets.None.
 	checkedEnd int64
 }
 
@@ -55,7 +56,7 @@ func stepIndex(phase group.SeekPhase) int {
 }
 
 func newPartitionSeek(target group.Target, from int64, owner *group.MemberName) *partitionSeek {
-	return &partitionSeek{Seek: group.Seek{Target: target, From: from}, owner: owner, checkedEnd: noOffset}
+	return &partitionSeek{Seek: group.Seek{Target: target, From: from}, owner: owner, checkedEnd: offsets.None}
 }
 
 // advance stores a report, and returns the steps taken since the last one. A poll can find several at once.
@@ -98,10 +99,10 @@ func (p *partitionSeek) ownerName() string {
 }
 
 // asChange returns the seek as a change to a group's offset.
-func (p *partitionSeek) asChange(groupID string) change {
-	return change{
-		position:  position{Group: groupID, Topic: p.Topic, Partition: p.Partition, Offset: p.Offset},
-		oldOffset: p.From,
+func (p *partitionSeek) asChange(groupID string) offsets.Change {
+	return offsets.Change{
+		Position:  offsets.Position{Group: groupID, Topic: p.Topic, Partition: p.Partition, Offset: p.Offset},
+		OldOffset: p.From,
 	}
 }
 

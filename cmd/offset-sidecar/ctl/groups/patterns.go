@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -27,10 +28,10 @@ func matchesAny(patterns []string, id string) bool {
 }
 
 // unmatchedPatterns reports the patterns that match no group, each with a spelling suggestion or else with hint.
-func unmatchedPatterns(patterns, groups []string, where, hint string) (reported skipped) {
+func unmatchedPatterns(patterns, groups []string, where, hint string) (reported offsets.Skipped) {
 	for _, pattern := range patterns {
 		if !slices.ContainsFunc(groups, func(name string) bool { return ownership.Matches(pattern, name) }) {
-			reported.add("--group "+phrase.ShellQuote(pattern),
+			reported.Add("--group "+phrase.ShellQuote(pattern),
 				fmt.Errorf("%s has no matching group%s", where, cmp.Or(phrase.DidYouMean(pattern, groups), hint)))
 		}
 	}
@@ -40,7 +41,7 @@ func unmatchedPatterns(patterns, groups []string, where, hint string) (reported 
 // listMatching lists the groups that match patterns, except for share groups, which have no committed offsets, and the
 // sidecars' own. It adds to skips each pattern that matches nothing, and fails if none matches.
 func listMatching(
-	ctx context.Context, client *sidecars.Client, patterns []string, skips *skipped,
+	ctx context.Context, client *sidecars.Client, patterns []string, skips *offsets.Skipped,
 ) (kadm.ListedGroups, error) {
 	listed, complete, err := listCandidates(ctx, client, patterns, skips)
 	if err != nil {
@@ -55,7 +56,7 @@ func listMatching(
 		unmatched := unmatchedPatterns(patterns, listed.Groups(), client.Kafka.Label,
 			"; a sidecar lists only groups that have been used through the sidecars")
 		if len(patterns) > 0 && len(unmatched) == len(patterns) {
-			return nil, unmatched.totalFailure()
+			return nil, unmatched.TotalFailure()
 		}
 		*skips = append(*skips, unmatched...)
 	}
@@ -67,7 +68,7 @@ func listMatching(
 // listCandidates lists at least the groups that match patterns. Groups that are named in full need only their own
 // brokers.
 func listCandidates(
-	ctx context.Context, client *sidecars.Client, patterns []string, skips *skipped,
+	ctx context.Context, client *sidecars.Client, patterns []string, skips *offsets.Skipped,
 ) (_ kadm.ListedGroups, complete bool, _ error) {
 	if len(patterns) > 0 && !slices.ContainsFunc(patterns, hasWildcard) {
 		listed, _, err := client.Kafka.FindGroups(ctx, patterns...)

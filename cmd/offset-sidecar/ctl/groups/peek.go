@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -163,17 +164,17 @@ func (r *peekResult) addFullRecords() {
 
 // err returns an error that lists the partitions which could not be read in full, or nil.
 func (r *peekResult) err() error {
-	var skips skipped
+	var skips offsets.Skipped
 	succeeded := false
 	for _, p := range r.Partitions {
 		if p.Error != "" {
-			skips.addPartition(position{Group: r.Group, Topic: p.Topic, Partition: p.Partition}, "%s", p.Error)
+			skips.AddPartition(offsets.Position{Group: r.Group, Topic: p.Topic, Partition: p.Partition}, "%s", p.Error)
 		}
 		if !p.isUnreadable() {
 			succeeded = true
 		}
 	}
-	return skips.err(succeeded)
+	return skips.Err(succeeded)
 }
 
 // readPartitions runs a query from each partition's wanted offset.

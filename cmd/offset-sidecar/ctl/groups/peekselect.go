@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -64,7 +65,7 @@ func selectPartitions(
 			}
 			p := &peekedPartition{
 				Page:      peek.Page{Topic: name, Partition: index},
-				Committed: offsetIn(committed, name, index),
+				Committed: offsets.In(committed, name, index),
 			}
 			p.assess(r)
 			result.Partitions = append(result.Partitions, p)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
@@ -21,25 +22,25 @@ const (
 
 // previewSkipped prints the first records that the changes of 'groups seek' or 'groups undo' skip, if it can read them.
 // It does so only in a dry run, which keeps record contents out of the logs of scripts.
-func previewSkipped(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, changes []change) {
+func previewSkipped(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, changes []offsets.Change) {
 	if !c.IsSet("to") || c.Bool("execute") {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, previewTimeout)
 	defer cancel()
 
-	forward := slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return !c.movesForward() })
+	forward := slices.DeleteFunc(slices.Clone(changes), func(c offsets.Change) bool { return !c.MovesForward() })
 	var shown []*peekedPartition
 	for _, skip := range forward[:min(len(forward), previewPartitions)] {
 		page := peek.Page{Topic: skip.Topic, Partition: skip.Partition}
-		shown = append(shown, &peekedPartition{Page: page, wanted: skip.oldOffset})
+		shown = append(shown, &peekedPartition{Page: page, wanted: skip.OldOffset})
 	}
 	readPartitions(ctx, k, shown, peek.Query{Count: previewRecords})
 	for i, p := range shown {
 		printFirstSkipped(c, forward[i], p)
 	}
 
-	if len(forward) == 1 && forward[0].Offset > forward[0].oldOffset+1 {
+	if len(forward) == 1 && forward[0].Offset > forward[0].OldOffset+1 {
 		previewLast(ctx, c, k, forward[0])
 	}
 	if more := len(forward) - len(shown); more > 0 {
@@ -48,7 +49,7 @@ func previewSkipped(ctx context.Context, c *subcommand.Invocation, k *remote.Kaf
 }
 
 // printFirstSkipped prints those records of a page that a change skips.
-func printFirstSkipped(c *subcommand.Invocation, skip change, p *peekedPartition) {
+func printFirstSkipped(c *subcommand.Invocation, skip offsets.Change, p *peekedPartition) {
 	name := phrase.Partition(p.Topic, p.Partition)
 	records := slices.DeleteFunc(p.Records, func(r peek.Record) bool { return r.Offset >= skip.Offset })
 	switch {
@@ -67,7 +68,7 @@ func printFirstSkipped(c *subcommand.Invocation, skip change, p *peekedPartition
 
 // previewLast prints the last of several records that a change skips. An operator who skips a bad record expects it
 // there.
-func previewLast(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, skip change) {
+func previewLast(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, skip offsets.Change) {
 	query := peek.Query{Topic: skip.Topic, Partition: skip.Partition, Offset: skip.Offset - 1, Count: 1}
 	page, _ := peek.Read(ctx, k.Raw, query)
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -75,8 +77,8 @@ type rangeQuery struct {
 type rangeResult struct {
 	ranges rangefile.Ranges
 	// unknown has the partitions whose range was not found, and lost those in which some of it has been deleted.
-	unknown, lost skipped
-	warnings      skipped
+	unknown, lost offsets.Skipped
+	warnings      offsets.Skipped
 	// uncommitted has the offsets that were written by the window's end, but are after the processed ranges.
 	uncommitted rangefile.Ranges
 	// awaitsCommit is set if the group's next commit could change the result.
@@ -135,7 +137,7 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 	// A backfill of a file that lacks a partition would succeed, and hide the omission.
 	if len(result.unknown) > 0 {
 		return fmt.Errorf("%w\nTo leave those partitions out, name the others with --topic TOPIC:PARTITION,…",
-			result.unknown.list("cannot find the records that were "+note+":"))
+			result.unknown.List("cannot find the records that were "+note+":"))
 	}
 
 	file := rangefile.File{Group: q.group, Note: datedNote(note), Ranges: result.ranges}
@@ -144,7 +146,7 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 	}
 
 	if len(result.warnings) > 0 {
-		fmt.Fprintln(c.Stderr, result.warnings.list("warning:"))
+		fmt.Fprintln(c.Stderr, result.warnings.List("warning:"))
 	}
 	if len(result.uncommitted) > 0 {
 		phrase.Fprintf(c.Stderr, "warning: the file lacks %s that had been written by %s, because the group "+
@@ -161,14 +163,14 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 	}
 
 	if len(result.lost) > 0 {
-		return exit.PartialError(result.lost.list("the file is incomplete:"))
+		return exit.PartialError(result.lost.List("the file is incomplete:"))
 	}
 	return nil
 }
 
 // positionOf returns a partition of the group in the form that [skipped] takes.
-func (q *rangeQuery) positionOf(p group.Partition) position {
-	return position{Group: q.group, Topic: p.Topic, Partition: p.Index}
+func (q *rangeQuery) positionOf(p group.Partition) offsets.Position {
+	return offsets.Position{Group: q.group, Topic: p.Topic, Partition: p.Index}
 }
 
 // eachLog calls find with each selected partition of the topics, and adds its range or its error to result.
@@ -179,10 +181,10 @@ func (q *rangeQuery) eachLog(
 	var partitions []group.Partition
 	var names []string
 	for _, topic := range topics.Sorted() {
-		if describeFailed(topic) {
+		if remote.DescribeFailed(topic) {
 			return q.client.Kafka.WrapErr("describing topic "+topic.Topic, topic.Err)
 		}
-		if isMissingTopic(topic) || topic.Topic == group.OffsetsTopic {
+		if remote.IsMissingTopic(topic) || topic.Topic == group.OffsetsTopic {
 			continue
 		}
 		names = append(names, topic.Topic)
@@ -210,7 +212,7 @@ func (q *rangeQuery) eachLog(
 			r.Start, r.Stop, err = find(log)
 		}
 		if err != nil {
-			result.unknown.addPartition(q.positionOf(p), "%v", err)
+			result.unknown.AddPartition(q.positionOf(p), "%v", err)
 			continue
 		}
 		result.ranges = append(result.ranges, r)

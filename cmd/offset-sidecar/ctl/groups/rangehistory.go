@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
@@ -13,9 +14,9 @@ import (
 
 // consumption is what the histories show of one partition, from the start of a window on.
 type consumption struct {
-	// lowest and highest bound the group's offsets during the window. They are noOffset if it had none.
+	// lowest and highest bound the group's offsets during the window. They are offsets.None if it had none.
 	lowest, highest int64
-	// next is the lowest commit above highest that includes what was being processed at the window's end, or noOffset.
+	// next is the lowest commit above highest that includes what was being processed at the window's end, or offsets.None.
 	next int64
 	// furthest is the highest offset up to now.
 	furthest int64
@@ -26,7 +27,7 @@ type consumption struct {
 }
 
 func newConsumption() *consumption {
-	return &consumption{lowest: noOffset, highest: noOffset, next: noOffset, furthest: noOffset}
+	return &consumption{lowest: offsets.None, highest: offsets.None, next: offsets.None, furthest: offsets.None}
 }
 
 // commitFeed adds the commits of one history to a windowHistory, oldest first.
@@ -80,9 +81,9 @@ func (f *commitFeed) add(commit group.Commit) {
 	}
 }
 
-// lowerOffset is like min, where known may be noOffset.
+// lowerOffset is like min, where known may be offsets.None.
 func lowerOffset(known, offset int64) int64 {
-	if known == noOffset {
+	if known == offsets.None {
 		return offset
 	}
 	return min(known, offset)
@@ -146,7 +147,7 @@ func (q *rangeQuery) readWindowHistory(ctx context.Context) (*windowHistory, err
 		feed.add(commit)
 	}
 	for _, p := range plan.currentPartitions(&q.historyQuery) {
-		h.of(p).furthest = max(h.of(p).furthest, offsetIn(plan.current, p.Topic, p.Index))
+		h.of(p).furthest = max(h.of(p).furthest, offsets.In(plan.current, p.Topic, p.Index))
 	}
 	return h, nil
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -73,11 +75,11 @@ func (q *rangeQuery) readProcessed(ctx context.Context) (*rangeResult, error) {
 
 	result := &rangeResult{}
 	for _, t := range q.topics.unmatched(partitions) {
-		result.warnings.add("the group has no commits for "+topicText(t), errors.New("is that the right group?"))
+		result.warnings.Add("the group has no commits for "+topicText(t), errors.New("is that the right group?"))
 	}
 	for _, p := range partitions {
-		if isMissingTopic(topics[p.Topic]) && h.of(p).furthest > h.of(p).lowest {
-			result.lost.addPartition(q.positionOf(p), "the topic has been deleted")
+		if remote.IsMissingTopic(topics[p.Topic]) && h.of(p).furthest > h.of(p).lowest {
+			result.lost.AddPartition(q.positionOf(p), "the topic has been deleted")
 		}
 	}
 	return result, q.eachLog(ctx, topics, result, func(log *windowLog) (start, stop int64, err error) {
@@ -91,7 +93,7 @@ func (q *rangeQuery) processedIn(
 ) (start, stop int64, err error) {
 	seen := h.of(log.Partition)
 	at := q.positionOf(log.Partition)
-	if isRecreated(seen.topicID, topicID) || seen.highest > log.end {
+	if remote.IsRecreated(seen.topicID, topicID) || seen.highest > log.end {
 		return 0, 0, errors.New("the topic has been recreated or truncated since")
 	}
 
@@ -104,14 +106,14 @@ func (q *rangeQuery) processedIn(
 	case isUncovered:
 		q.checkStart(ctx, log, log.start, result)
 		return log.start, q.readableUntil(ctx, log, seen, log.end, result), nil
-	case seen.furthest == noOffset:
+	case seen.furthest == offsets.None:
 		// A consumer that had read older records would have committed by now.
 		start = log.firstInside
 		q.checkStart(ctx, log, start, result)
 	case seen.lackedOffset:
 		start = log.start
 		if hasOlderRecords {
-			result.warnings.addPartition(at, "the group had no offset during some of the window, "+
+			result.warnings.AddPartition(at, "the group had no offset during some of the window, "+
 				"so the range starts with the oldest record")
 		}
 	default:
@@ -120,7 +122,7 @@ func (q *rangeQuery) processedIn(
 
 	stop = q.processedUntil(ctx, h, log, start, result)
 	if start < min(stop, log.start) {
-		result.lost.addPartition(at, "Kafka has deleted offsets %d to %d", start, min(stop, log.start)-1)
+		result.lost.AddPartition(at, "Kafka has deleted offsets %d to %d", start, min(stop, log.start)-1)
 	}
 	q.checkUncommitted(ctx, log, max(start, stop, log.start), result)
 	return max(start, log.start), stop, nil
@@ -163,7 +165,7 @@ func (q *rangeQuery) processedUntil(
 	if !h.hasMembers {
 		return seen.furthest
 	}
-	result.warnings.addPartition(q.positionOf(log.Partition), "no later commit shows how far the group had read, "+
+	result.warnings.AddPartition(q.positionOf(log.Partition), "no later commit shows how far the group had read, "+
 		"so the range has all that was written by %s", phrase.TimeArg(q.to))
 	return stop
 }
@@ -175,7 +177,7 @@ func (q *rangeQuery) readableUntil(
 	// A group that is behind processes records from before the window too.
 	existing, err := searchWindow(ctx, q.client.Kafka, log, window{to: q.to.Add(clockSkew)}, limit)
 	if err != nil && limit == log.end {
-		result.warnings.addPartition(q.positionOf(log.Partition), "%s: %v", searchStoppedWarning, err)
+		result.warnings.AddPartition(q.positionOf(log.Partition), "%s: %v", searchStoppedWarning, err)
 	}
 
 	// If the group had committed records that seem to be written later, the producer's clock is ahead.

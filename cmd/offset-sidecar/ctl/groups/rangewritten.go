@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
@@ -71,12 +72,12 @@ func (q *rangeQuery) findWritten(ctx context.Context) (*rangeResult, error) {
 	return result, q.eachLog(ctx, topics, result, func(log *windowLog) (start, stop int64, err error) {
 		at := q.positionOf(log.Partition)
 		if log.start > 0 && log.firstInside == log.start {
-			result.warnings.addPartition(at, "Kafka has deleted all records before the window, and possibly some in it")
+			result.warnings.AddPartition(at, "Kafka has deleted all records before the window, and possibly some in it")
 		}
 
 		found, err := searchWindow(ctx, q.client.Kafka, log, q.window, log.end)
 		if err != nil {
-			result.warnings.addPartition(at, "%s: %v", searchStoppedWarning, err)
+			result.warnings.AddPartition(at, "%s: %v", searchStoppedWarning, err)
 			found.stop = log.end
 		}
 		if found.start < found.stop {
@@ -93,7 +94,7 @@ func (q *rangeQuery) checkStart(ctx context.Context, log *windowLog, start int64
 	// A page that cannot be read shows nothing, and the range is still complete.
 	page, _ := readPage(ctx, q.client.Kafka, query)
 	if mostlyBefore(page.Records, q.from) {
-		result.warnings.addPartition(q.positionOf(log.Partition), "the range starts too early, at offset %d: "+
+		result.warnings.AddPartition(q.positionOf(log.Partition), "the range starts too early, at offset %d: "+
 			"that record's timestamp is ahead of those that follow it, so most of them are older than the window", start)
 	}
 }
@@ -107,7 +108,7 @@ func (q *rangeQuery) writtenTopics(ctx context.Context) (kadm.TopicDetails, erro
 	if err != nil || len(committed) == 0 {
 		return nil, err
 	}
-	return q.client.Kafka.DescribeTopics(ctx, topicsOf(positionsOf(q.group, committed)))
+	return q.client.Kafka.DescribeTopics(ctx, offsets.TopicsOf(offsets.PositionsOf(q.group, committed)))
 }
 
 // offsetSpan is the offsets from start up to, but not including, stop.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -29,7 +30,7 @@ type resetResult struct {
 	// With --save, the skipped offsets that are added to the range file.
 	Saved []rangefile.Span `json:"saved,omitempty"`
 	// What the command has left out or could not confirm, and why.
-	Skipped skipped `json:"skipped"`
+	Skipped offsets.Skipped `json:"skipped"`
 }
 
 // offsetRow is the change of one offset, in the table and in JSON.
@@ -72,13 +73,13 @@ func stateBefore(c *subcommand.Invocation) rowState {
 }
 
 // rowsOf returns changes in a state, except for those that are blocked.
-func rowsOf(changes []change, state rowState) []offsetRow {
+func rowsOf(changes []offsets.Change, state rowState) []offsetRow {
 	var rows []offsetRow
 	for _, c := range changes {
 		row := offsetRow{
-			Group: c.Group, Topic: c.Topic, Partition: c.Partition, From: c.oldOffset, To: c.Offset, State: state,
+			Group: c.Group, Topic: c.Topic, Partition: c.Partition, From: c.OldOffset, To: c.Offset, State: state,
 		}
-		if c.isBlocked {
+		if c.IsBlocked {
 			row.State = rowBlocked
 		}
 		rows = append(rows, row)
@@ -148,7 +149,7 @@ type pauseResult struct {
 	// `pause` or `resume`.
 	Action group.Action `json:"action"`
 	// What is paused or resumed. A resume leaves out what is not paused, so the list is empty if it has nothing to do.
-	Targets []namedPartition `json:"targets"`
+	Targets []offsets.NamedPartition `json:"targets"`
 	// When the pause ends by itself.
 	Until time.Time `json:"until,omitzero"`
 	// Whether the sidecars have accepted the command. It then stays in force, even if the members have not followed.
@@ -158,18 +159,12 @@ type pauseResult struct {
 	// The oldest offsets that the pause stores where the group has none.
 	Starts []offsetRow `json:"stored_offsets"`
 	// The partitions without an offset. They stay paused after a resume, until one of the commands in `next` sets one.
-	Held []namedPartition `json:"held"`
-}
-
-// namedPartition is a partition, a topic or a whole group.
-type namedPartition struct {
-	Topic     string `json:"topic"`     // The topic's name, or "" for the whole group.
-	Partition int32  `json:"partition"` // The partition's number, or -1 for all.
+	Held []offsets.NamedPartition `json:"held"`
 }
 
 func (r *pauseResult) addTargets(targets []group.Target) {
 	for _, t := range targets {
-		r.Targets = append(r.Targets, namedPartition{t.Topic, t.Partition})
+		r.Targets = append(r.Targets, offsets.NamedPartition{Topic: t.Topic, Partition: t.Partition})
 	}
 }
 
@@ -180,13 +175,13 @@ func (r *pauseResult) addStarts(stored []uncommitted) {
 	}
 	for _, u := range stored {
 		r.Starts = append(r.Starts, offsetRow{
-			Group: r.Group, Topic: u.Topic, Partition: u.Index, From: noOffset, To: u.start, State: state,
+			Group: r.Group, Topic: u.Topic, Partition: u.Index, From: offsets.None, To: u.start, State: state,
 		})
 	}
 }
 
 func (r *pauseResult) addHeld(held []uncommitted) {
 	for _, u := range held {
-		r.Held = append(r.Held, namedPartition{u.Topic, u.Index})
+		r.Held = append(r.Held, offsets.NamedPartition{Topic: u.Topic, Partition: u.Index})
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -92,7 +93,7 @@ type savedSkips struct {
 }
 
 // saveSkips saves what the changes are going to skip. In a dry run, it only prints what it would save.
-func (r *reset) saveSkips(ctx context.Context, changes []change) (*savedSkips, error) {
+func (r *reset) saveSkips(ctx context.Context, changes []offsets.Change) (*savedSkips, error) {
 	c := r.invocation
 	k := r.client.Kafka
 	if !c.IsSet("save") {
@@ -193,11 +194,11 @@ func isInContainer(c *subcommand.Invocation) bool {
 }
 
 // readLogs fills in logs, and warns where a range cannot start at the committed offset.
-func (s *savedSkips) readLogs(ctx context.Context, k *remote.Kafka, changes []change) error {
+func (s *savedSkips) readLogs(ctx context.Context, k *remote.Kafka, changes []offsets.Change) error {
 	if len(changes) == 0 {
 		return nil
 	}
-	names := topicsOf(newPositions(changes))
+	names := offsets.TopicsOf(offsets.NewPositions(changes))
 	topics, err := k.DescribeTopics(ctx, names)
 	if err != nil {
 		return err
@@ -207,36 +208,36 @@ func (s *savedSkips) readLogs(ctx context.Context, k *remote.Kafka, changes []ch
 		return err
 	}
 
-	var warnings skipped
+	var warnings offsets.Skipped
 	for _, c := range changes {
 		start, err := startOf(c.Topic, c.Partition)
 		if err != nil {
 			return fmt.Errorf("%s: %w", phrase.Partition(c.Topic, c.Partition), err)
 		}
-		s.logs[c.topicPartition()] = rangefile.Range{
+		s.logs[c.TopicPartition()] = rangefile.Range{
 			Topic: c.Topic, TopicID: rangefile.TopicID(topics[c.Topic].ID), Partition: c.Partition, Start: start,
 		}
 
 		switch {
-		case c.oldOffset < 0 && start < c.Offset:
-			warnings.addPartition(c.position, "no offset is committed, so the range starts with the oldest record")
-		case c.oldOffset >= 0 && c.oldOffset < start:
-			warnings.addPartition(c.position, "Kafka has already deleted offsets %d to %d", c.oldOffset, start-1)
+		case c.OldOffset < 0 && start < c.Offset:
+			warnings.AddPartition(c.Position, "no offset is committed, so the range starts with the oldest record")
+		case c.OldOffset >= 0 && c.OldOffset < start:
+			warnings.AddPartition(c.Position, "Kafka has already deleted offsets %d to %d", c.OldOffset, start-1)
 		}
 	}
 	if len(warnings) > 0 {
-		text := warnings.list("--save:").Error()
+		text := warnings.List("--save:").Error()
 		fmt.Fprintln(s.invocation.Stderr, "warning:", text)
 		s.invocation.AddWarning(text)
 	}
 	return nil
 }
 
-func (s *savedSkips) skippedBy(changes []change) rangefile.File {
+func (s *savedSkips) skippedBy(changes []offsets.Change) rangefile.File {
 	file := rangefile.File{Group: s.invocation.Args[0], Note: datedNote(rangefile.SeekNote)}
 	for _, c := range changes {
-		r := s.logs[c.topicPartition()]
-		r.Start = max(r.Start, c.oldOffset)
+		r := s.logs[c.TopicPartition()]
+		r.Start = max(r.Start, c.OldOffset)
 		r.Stop = c.Offset
 		file.Ranges = append(file.Ranges, r)
 	}
@@ -244,7 +245,7 @@ func (s *savedSkips) skippedBy(changes []change) rangefile.File {
 }
 
 // widen saves more if a live seek has replaced lower offsets than those that were committed before it.
-func (s *savedSkips) widen(done []change) error {
+func (s *savedSkips) widen(done []offsets.Change) error {
 	if s == nil {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/urfave/cli/v2"
@@ -20,9 +21,9 @@ func TestSavedStartIsLoweredButNeverRaised(t *testing.T) {
 		logs:       map[group.Partition]rangefile.Range{{Topic: "t"}: {Topic: "t", Start: 10}},
 	}
 
-	for _, step := range []struct{ replaced, wantStart int64 }{{50, 50}, {70, 50}, {40, 40}, {noOffset, 10}} {
-		seek := change{position: position{Topic: "t", Offset: 100}, oldOffset: step.replaced}
-		if err := saved.widen([]change{seek}); err != nil {
+	for _, step := range []struct{ replaced, wantStart int64 }{{50, 50}, {70, 50}, {40, 40}, {offsets.None, 10}} {
+		seek := offsets.Change{Position: offsets.Position{Topic: "t", Offset: 100}, OldOffset: step.replaced}
+		if err := saved.widen([]offsets.Change{seek}); err != nil {
 			t.Fatal(err)
 		}
 		file, err := rangefile.Read(*path)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -48,7 +49,7 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 			phrase.Group(c.Args[0]), phrase.TimeArg(target.at))
 	}
 
-	positions := func(ctx context.Context, client *sidecars.Client, skips *skipped) ([]position, error) {
+	positions := func(ctx context.Context, client *sidecars.Client, skips *offsets.Skipped) ([]offsets.Position, error) {
 		empty, err := emptyPartitions(ctx, c, client)
 		if err != nil {
 			return nil, err
@@ -57,7 +58,7 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 		if err == nil && len(empty) > 0 {
 			// With an offset, the group skips none of the records that they get later.
 			earliest := seekTarget{kind: toLogBoundary, timestamp: remote.LogStart}
-			var starts []position
+			var starts []offsets.Position
 			starts, err = seekPositions(ctx, client.Kafka, c.Args[0], empty, earliest, skips)
 			wanted = append(wanted, starts...)
 		}
@@ -73,8 +74,8 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 
 // seekPositions returns the target's position in each selected partition. An empty selection means --all-topics.
 func seekPositions(
-	ctx context.Context, k *remote.Kafka, id string, selected selection, target seekTarget, skips *skipped,
-) (wanted []position, err error) {
+	ctx context.Context, k *remote.Kafka, id string, selected selection, target seekTarget, skips *offsets.Skipped,
+) (wanted []offsets.Position, err error) {
 	// A distance and --all-topics depend on the group's offsets. Any other seek can also create a group.
 	var committed kadm.OffsetResponses
 	if target.kind == byDistance || len(selected) == 0 {
@@ -98,9 +99,9 @@ func seekPositions(
 	}
 	for _, partition := range partitions {
 		offset, err := offsetOf(partition.Topic, partition.Partition)
-		p := position{Group: id, Topic: partition.Topic, Partition: partition.Partition, Offset: offset}
+		p := offsets.Position{Group: id, Topic: partition.Topic, Partition: partition.Partition, Offset: offset}
 		if err != nil {
-			skips.addPartition(p, "%v", err)
+			skips.AddPartition(p, "%v", err)
 			continue
 		}
 		wanted = append(wanted, p)
@@ -128,11 +129,11 @@ func resolveTarget(
 		return func(topic string, partition int32) (int64, error) {
 			current, exists := committed.Lookup(topic, partition)
 			if !exists {
-				return noOffset, errors.New("no committed offset to shift")
+				return offsets.None, errors.New("no committed offset to shift")
 			}
 			overflows := target.offset > 0 && current.At > math.MaxInt64-target.offset
 			if overflows {
-				return noOffset, errors.New("the shifted offset is past the end of the log")
+				return offsets.None, errors.New("the shifted offset is past the end of the log")
 			}
 			return current.At + target.offset, nil
 		}, nil

@@ -1,10 +1,8 @@
 package groups
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
@@ -13,22 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// isMissingTopic reports whether the cluster has said that a topic does not exist.
-func isMissingTopic(topic kadm.TopicDetail) bool {
-	return errors.Is(topic.Err, kerr.UnknownTopicOrPartition)
-}
-
-// describeFailed reports whether an error, such as a denial, leaves it unknown whether a topic exists.
-func describeFailed(topic kadm.TopicDetail) bool {
-	return topic.Err != nil && !isMissingTopic(topic)
-}
-
-// isRecreated reports whether a topic's id has changed. It reports false if either id is unknown.
-func isRecreated(oldID []byte, currentID kadm.TopicID) bool {
-	areKnown := oldID != nil && currentID != kadm.TopicID{}
-	return areKnown && !bytes.Equal(oldID, currentID[:])
-}
 
 // describeSelected describes the topics that --topic names. It fails unless every named topic and partition exists.
 func describeSelected(ctx context.Context, k *remote.Kafka, targets selection) (kadm.TopicDetails, error) {
@@ -43,10 +25,10 @@ func describeSelected(ctx context.Context, k *remote.Kafka, targets selection) (
 func checkExist(ctx context.Context, k *remote.Kafka, targets selection, topics kadm.TopicDetails) error {
 	for _, target := range targets {
 		topic := topics[target.Topic]
-		if describeFailed(topic) {
+		if remote.DescribeFailed(topic) {
 			return k.WrapErr("describing topic "+target.Topic, topic.Err)
 		}
-		if isMissingTopic(topic) || int(target.Partition) >= len(topic.Partitions) {
+		if remote.IsMissingTopic(topic) || int(target.Partition) >= len(topic.Partitions) {
 			return notFoundError(ctx, k, target.Topic, target.Partition, topic)
 		}
 	}
@@ -65,14 +47,7 @@ func notFoundError(ctx context.Context, k *remote.Kafka, topic string, partition
 		hint = "; " + hint
 	}
 	return fmt.Errorf("topic %s does not exist at %s%s",
-		phrase.Escape(topic), k.Label, cmp.Or(hint, phrase.DidYouMean(topic, userTopics(ctx, k).Names())))
-}
-
-// userTopics returns the topics that a hint may suggest. It returns none if they cannot be listed.
-func userTopics(ctx context.Context, k *remote.Kafka) kadm.TopicDetails {
-	topics, _ := k.AllTopics(ctx)
-	topics.FilterInternal()
-	return topics
+		phrase.Escape(topic), k.Label, cmp.Or(hint, phrase.DidYouMean(topic, k.UserTopics(ctx).Names())))
 }
 
 // deletedTopics returns the topics that are known to be missing, or to have another id than the given one unless that
@@ -99,7 +74,7 @@ func deletedTopics(ctx context.Context, k *remote.Kafka, ids map[string][]byte) 
 		}
 		name := *topic.Topic
 		isMissing := topic.ErrorCode == kerr.UnknownTopicOrPartition.Code
-		deleted[name] = isMissing || isRecreated(ids[name], topic.TopicID)
+		deleted[name] = isMissing || remote.IsRecreated(ids[name], topic.TopicID)
 	}
 	return deleted
 }

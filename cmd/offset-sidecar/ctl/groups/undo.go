@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -38,7 +39,7 @@ func groupsUndo(c *subcommand.Invocation, result *resetResult) error {
 		return err
 	}
 
-	positions := func(ctx context.Context, client *sidecars.Client, skips *skipped) ([]position, error) {
+	positions := func(ctx context.Context, client *sidecars.Client, skips *offsets.Skipped) ([]offsets.Position, error) {
 		return undoPositions(ctx, c, client, &q, then, skips)
 	}
 	return resetGroup(c, q.group, fromHistory, result, positions)
@@ -46,8 +47,8 @@ func groupsUndo(c *subcommand.Invocation, result *resetResult) error {
 
 // undoPositions returns a group's positions as of a time, and prints where they come from. It fails if there are none.
 func undoPositions(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, q *historyQuery, then time.Time, skips *skipped,
-) ([]position, error) {
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, q *historyQuery, then time.Time, skips *offsets.Skipped,
+) ([]offsets.Position, error) {
 	plan, err := planUndo(ctx, c, client, q, then)
 	if err != nil {
 		return nil, err
@@ -79,7 +80,7 @@ func undoPositions(
 	wanted, unknown := plan.positions(q, skips)
 	plan.reportUnrestored(c, q.group, skips)
 	if len(wanted) == 0 && len(plan.partitionsIn(inGap, inDeletedTopic)) > 0 {
-		return nil, skips.totalFailure()
+		return nil, skips.TotalFailure()
 	}
 	if len(wanted) == 0 {
 		return nil, plan.noOffsetsError(c, q, unknown)
@@ -110,13 +111,13 @@ func dropRetiredTopics(ctx context.Context, k *remote.Kafka, plan *undoPlan) {
 
 // positions returns the offsets to restore, and the names of the partitions without one. It adds to skips each
 // --topic that matches nothing.
-func (p *undoPlan) positions(q *historyQuery, skips *skipped) (wanted []position, unknown []string) {
+func (p *undoPlan) positions(q *historyQuery, skips *offsets.Skipped) (wanted []offsets.Position, unknown []string) {
 	partitions := slices.SortedFunc(maps.Keys(p.offsets), group.Partition.Compare)
 	for _, at := range partitions {
 		past := p.offsets[at]
-		target := position{
+		target := offsets.Position{
 			Group: q.group, Topic: at.Topic, Partition: at.Index,
-			Offset: past.Offset, Metadata: past.Metadata, topicID: past.TopicID,
+			Offset: past.Offset, Metadata: past.Metadata, TopicID: past.TopicID,
 		}
 		switch {
 		case past.isRestorable():
@@ -127,7 +128,7 @@ func (p *undoPlan) positions(q *historyQuery, skips *skipped) (wanted []position
 	}
 
 	for _, t := range q.topics.unmatched(partitions) {
-		skips.add(topicText(t), errors.New("the group's history has no commits there"))
+		skips.Add(topicText(t), errors.New("the group's history has no commits there"))
 	}
 	return wanted, unknown
 }

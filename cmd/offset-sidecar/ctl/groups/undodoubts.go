@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -34,20 +35,20 @@ func (p *undoPlan) markDoubts() {
 }
 
 // reportUnrestored adds the partitions that the plan cannot restore to skips, each with a command that moves it anyway.
-func (p *undoPlan) reportUnrestored(c *subcommand.Invocation, id string, skips *skipped) {
-	var inDeleted []change
+func (p *undoPlan) reportUnrestored(c *subcommand.Invocation, id string, skips *offsets.Skipped) {
+	var inDeleted []offsets.Change
 	var withoutOffset selection
 	for _, at := range p.partitionsIn(unrecorded, compacted, inGap, inDeletedTopic, inSidecars, inKafka) {
 		past := p.offsets[at]
-		target := position{Group: id, Topic: at.Topic, Partition: at.Index}
+		target := offsets.Position{Group: id, Topic: at.Topic, Partition: at.Index}
 
 		switch {
 		case past.isRestorable():
 		case past.state == inGap:
-			skips.addPartition(target, "no history covers that time")
+			skips.AddPartition(target, "no history covers that time")
 		case past.state == inDeletedTopic:
-			inDeleted = append(inDeleted, change{position: target, oldOffset: past.Offset})
-		case past.isKnown() && offsetIn(p.current, at.Topic, at.Index) == noOffset:
+			inDeleted = append(inDeleted, offsets.Change{Position: target, OldOffset: past.Offset})
+		case past.isKnown() && offsets.In(p.current, at.Topic, at.Index) == offsets.None:
 			// It had no offset then, and has none now.
 		default:
 			withoutOffset.add(at.Topic, at.Index)
@@ -55,12 +56,12 @@ func (p *undoPlan) reportUnrestored(c *subcommand.Invocation, id string, skips *
 	}
 
 	if len(inDeleted) > 0 {
-		skips.addGroup(id, fmt.Errorf("%s may have been recreated: the group's offsets there were deleted "+
+		skips.AddGroup(id, fmt.Errorf("%s may have been recreated: the group's offsets there were deleted "+
 			"after that time, and its commits have no topic id. If only the offsets were deleted, run:\n%s",
-			phrase.ShortList(topicsOf(newPositions(inDeleted)), " and "), restoreCommand(c, inDeleted)))
+			phrase.ShortList(offsets.TopicsOf(offsets.NewPositions(inDeleted)), " and "), restoreCommand(c, inDeleted)))
 	}
 	if len(withoutOffset) > 0 {
-		skips.addGroup(id, p.noOffsetError(c, id, withoutOffset))
+		skips.AddGroup(id, p.noOffsetError(c, id, withoutOffset))
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -65,7 +66,7 @@ func (p *undoPlan) hasGapAfter(entry group.Commit, later []group.Commit) bool {
 
 	// A transactional group's offsets are upstream too, but the sidecars see its commits.
 	kafkaOwnsGroup := p.local.Upstream && !p.local.Transactional
-	movedInKafka := !p.isPrivate && offsetIn(p.current, entry.Topic, entry.Partition) != entry.Offset
+	movedInKafka := !p.isPrivate && offsets.In(p.current, entry.Topic, entry.Partition) != entry.Offset
 	return kafkaOwnsGroup || movedInKafka
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetfile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -21,7 +22,7 @@ func undoCommand(c *subcommand.Invocation, q *historyQuery, at time.Time) subcom
 
 // queryOf returns the query for exactly the changed partitions of one group. A wider undo would also rewind those that
 // have moved on since.
-func queryOf(changes []change) *historyQuery {
+func queryOf(changes []offsets.Change) *historyQuery {
 	q := &historyQuery{group: changes[0].Group, source: sourceAuto}
 	for _, c := range changes {
 		q.topics.add(c.Topic, c.Partition)
@@ -33,15 +34,15 @@ func queryOf(changes []change) *historyQuery {
 // are sorted by group.
 func printUndo(
 	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client,
-	changes []change, newGroups []string, before time.Time,
+	changes []offsets.Change, newGroups []string, before time.Time,
 ) {
-	var replaced []change
+	var replaced []offsets.Change
 	var created []string
 	firstOffsets := 0
 	for _, done := range changes {
 		_, isInNewGroup := slices.BinarySearch(newGroups, done.Group)
 		switch {
-		case done.oldOffset >= 0:
+		case done.OldOffset >= 0:
 			replaced = append(replaced, done)
 		case isInNewGroup:
 			created = append(created, done.Group)
@@ -75,7 +76,7 @@ func printUndoOfFirstOffsets(c *subcommand.Invocation, n int) {
 // undoRestores reports whether 'groups undo' would find the old offsets. The history may be unreadable, or use a clock
 // that differs from ours. The changes are sorted by group.
 func undoRestores(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changes []change, at time.Time,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changes []offsets.Change, at time.Time,
 ) bool {
 	// An undo takes a single group.
 	if changes[0].Group != changes[len(changes)-1].Group {
@@ -91,8 +92,8 @@ func undoRestores(
 
 	plan.markDoubts()
 	for _, done := range changes {
-		past := plan.offsets[done.topicPartition()]
-		if !past.isRestorable() || past.Offset != done.oldOffset {
+		past := plan.offsets[done.TopicPartition()]
+		if !past.isRestorable() || past.Offset != done.OldOffset {
 			return false
 		}
 	}
@@ -100,16 +101,16 @@ func undoRestores(
 }
 
 // restoreCommand returns a command that contains the old offsets, and so needs no history.
-func restoreCommand(c *subcommand.Invocation, changes []change) subcommand.Step {
+func restoreCommand(c *subcommand.Invocation, changes []offsets.Change) subcommand.Step {
 	if len(changes) == 1 {
-		flags := append([]string{"--to", fmt.Sprint(changes[0].oldOffset)}, topicArgs(queryOf(changes).topics...)...)
+		flags := append([]string{"--to", fmt.Sprint(changes[0].OldOffset)}, topicArgs(queryOf(changes).topics...)...)
 		return subcommand.Step{Command: changingCommand(c, "seek", changes[0].Group, flags...)}
 	}
 
 	step := subcommand.Step{Command: phrase.NewCommand("groups", "import").With(remote.ExecuteArgs(c)...).With("-")}
 	for _, done := range changes {
 		step.Input = append(step.Input, fmt.Sprintf("%s,%s,%d,%d",
-			offsetfile.QuoteCSV(done.Group), offsetfile.QuoteCSV(done.Topic), done.Partition, done.oldOffset))
+			offsetfile.QuoteCSV(done.Group), offsetfile.QuoteCSV(done.Topic), done.Partition, done.OldOffset))
 	}
 	return step
 }

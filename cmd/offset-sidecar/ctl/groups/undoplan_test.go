@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -87,7 +88,7 @@ func (cases undoCases) check(t *testing.T) {
 	for name, c := range cases {
 		plan := planOf(c.sidecars, c.kafka, c.prepare)
 		plan.markDoubts()
-		wanted, _ := plan.positions(&historyQuery{group: "g"}, new(skipped))
+		wanted, _ := plan.positions(&historyQuery{group: "g"}, new(offsets.Skipped))
 
 		var results []string
 		for _, w := range wanted {

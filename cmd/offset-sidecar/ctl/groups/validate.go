@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -23,9 +24,9 @@ const maxClampNotices = 20
 // adds them to skips. If an imported position is past the end, it removes the whole topic, because the offsets may come
 // from a different topic with the same name.
 func dropInvalid(
-	ctx context.Context, k *remote.Kafka, all []position, from origin, skips *skipped,
-) (valid []position, err error) {
-	topics, err := k.DescribeTopics(ctx, topicsOf(all))
+	ctx context.Context, k *remote.Kafka, all []offsets.Position, from origin, skips *offsets.Skipped,
+) (valid []offsets.Position, err error) {
+	topics, err := k.DescribeTopics(ctx, offsets.TopicsOf(all))
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +38,7 @@ func dropInvalid(
 	whyPastEnd := ends.whyPastEnd
 	if from == fromImport {
 		reasons := ends.mismatchedTopics(all)
-		whyPastEnd = func(p position) string { return reasons[p.Topic] }
+		whyPastEnd = func(p offsets.Position) string { return reasons[p.Topic] }
 	}
 	suggestions := suggestTopicsForFile(ctx, k, all, topics)
 
@@ -47,18 +48,18 @@ func dropInvalid(
 
 		var problem string
 		switch {
-		case describeFailed(topic):
+		case remote.DescribeFailed(topic):
 			problem = topic.Err.Error()
 		case !exists:
 			problem = "no such partition at " + k.Label + suggestions[p.Topic]
-		case isRecreated(p.topicID, topic.ID):
+		case remote.IsRecreated(p.TopicID, topic.ID):
 			problem = "the topic has been recreated since that commit"
 		default:
 			problem = whyPastEnd(p)
 		}
 
 		if problem != "" {
-			skips.addPartition(p, "%s", problem)
+			skips.AddPartition(p, "%s", problem)
 			continue
 		}
 		valid = append(valid, p)
@@ -68,16 +69,16 @@ func dropInvalid(
 
 // suggestTopicsForFile returns a hint for each missing topic that a file names: a similar name, and any renamed copy.
 func suggestTopicsForFile(
-	ctx context.Context, k *remote.Kafka, all []position, topics kadm.TopicDetails,
+	ctx context.Context, k *remote.Kafka, all []offsets.Position, topics kadm.TopicDetails,
 ) map[string]string {
 	suggestions := map[string]string{}
 	for _, p := range all {
 		_, isDone := suggestions[p.Topic]
-		if isDone || p.fileLine == "" || !isMissingTopic(topics[p.Topic]) {
+		if isDone || p.FileLine == "" || !remote.IsMissingTopic(topics[p.Topic]) {
 			continue
 		}
 
-		existing := userTopics(ctx, k)
+		existing := k.UserTopics(ctx)
 		suggestions[p.Topic] = phrase.DidYouMean(p.Topic, existing.Names())
 		if hint := renamedCopyHint(p.Topic, existing); hint != "" {
 			suggestions[p.Topic] = "; " + hint + suggestions[p.Topic]
@@ -108,7 +109,7 @@ func listLogEnds(ctx context.Context, k *remote.Kafka, topics kadm.TopicDetails)
 }
 
 // exceededBy returns the end of p's log, and whether p is known to be past it. A leaderless partition has no known end.
-func (e logEnds) exceededBy(p position) (end int64, isPast bool) {
+func (e logEnds) exceededBy(p offsets.Position) (end int64, isPast bool) {
 	if e.lookup == nil {
 		return 0, false
 	}
@@ -117,7 +118,7 @@ func (e logEnds) exceededBy(p position) (end int64, isPast bool) {
 }
 
 // whyPastEnd returns the reason to refuse a position that is past the end of its log, and "" for any other.
-func (e logEnds) whyPastEnd(p position) string {
+func (e logEnds) whyPastEnd(p offsets.Position) string {
 	end, isPast := e.exceededBy(p)
 	if !isPast {
 		return ""
@@ -127,7 +128,7 @@ func (e logEnds) whyPastEnd(p position) string {
 }
 
 // mismatchedTopics returns the reason to refuse each topic in which an imported position is past the end.
-func (e logEnds) mismatchedTopics(imported []position) map[string]string {
+func (e logEnds) mismatchedTopics(imported []offsets.Position) map[string]string {
 	reasons := map[string]string{}
 	for _, p := range imported {
 		end, isPast := e.exceededBy(p)
@@ -137,8 +138,8 @@ func (e logEnds) mismatchedTopics(imported []position) map[string]string {
 
 		// The reason is also shown for the topic's other positions, so it has to say which one is at fault.
 		culprit := phrase.Group(p.Group)
-		if p.fileLine != "" {
-			culprit += " (" + p.fileLine + ")"
+		if p.FileLine != "" {
+			culprit += " (" + p.FileLine + ")"
 		}
 		reasons[p.Topic] = fmt.Sprintf("offset %d of group %s is past the end of %s (log end offset %d); "+
 			"the offsets may come from another cluster, or the topic was recreated",
@@ -150,11 +151,11 @@ func (e logEnds) mismatchedTopics(imported []position) map[string]string {
 // clampToLogStart raises offsets below the log start offset to it, and prints notices. An out-of-range offset could
 // make a consumer skip to the end. If the log start offset is unknown, a position from --to is marked unavailable, and
 // a cloned or imported one is left unchanged.
-func clampToLogStart(ctx context.Context, k *remote.Kafka, all []position, from origin, notices io.Writer) error {
+func clampToLogStart(ctx context.Context, k *remote.Kafka, all []offsets.Position, from origin, notices io.Writer) error {
 	if len(all) == 0 {
 		return nil
 	}
-	startOf, err := k.ListOffsets(ctx, remote.LogStart, topicsOf(all)...)
+	startOf, err := k.ListOffsets(ctx, remote.LogStart, offsets.TopicsOf(all)...)
 	if err != nil {
 		return err
 	}
@@ -165,7 +166,7 @@ func clampToLogStart(ctx context.Context, k *remote.Kafka, all []position, from 
 		start, err := startOf(p.Topic, p.Partition)
 		if err != nil {
 			if !from.isCopy() {
-				p.unavailableErr = err
+				p.UnavailableErr = err
 			}
 			continue
 		}
@@ -191,9 +192,9 @@ func clampToLogStart(ctx context.Context, k *remote.Kafka, all []position, from 
 // dropMissingPartitions removes the positions in partitions that are known not to exist. It reports each partition
 // once, however many groups have offsets in it.
 func dropMissingPartitions(
-	ctx context.Context, k *remote.Kafka, all []position, skips *skipped,
-) (kept []position, err error) {
-	topics, err := k.DescribeTopics(ctx, topicsOf(all))
+	ctx context.Context, k *remote.Kafka, all []offsets.Position, skips *offsets.Skipped,
+) (kept []offsets.Position, err error) {
+	topics, err := k.DescribeTopics(ctx, offsets.TopicsOf(all))
 	if err != nil {
 		return nil, err
 	}
@@ -202,7 +203,7 @@ func dropMissingPartitions(
 	for _, p := range all {
 		topic := topics[p.Topic]
 		_, exists := topic.Partitions[p.Partition]
-		if exists || describeFailed(topic) {
+		if exists || remote.DescribeFailed(topic) {
 			kept = append(kept, p)
 		} else {
 			missing[phrase.Partition(p.Topic, p.Partition)] = true
@@ -211,7 +212,7 @@ func dropMissingPartitions(
 
 	if len(missing) > 0 {
 		names := slices.Sorted(maps.Keys(missing))
-		skips.add(strings.Join(names, ", "), fmt.Errorf("no such partition at %s", k.Label))
+		skips.Add(strings.Join(names, ", "), fmt.Errorf("no such partition at %s", k.Label))
 	}
 	return kept, nil
 }

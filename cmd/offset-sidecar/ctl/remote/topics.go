@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -234,4 +235,27 @@ func listOffsetsRequest(timestamp int64, partitions []group.Partition) *kmsg.Lis
 		topic.Partitions = append(topic.Partitions, p)
 	}
 	return req
+}
+
+// IsMissingTopic reports whether the cluster has said that a topic does not exist.
+func IsMissingTopic(topic kadm.TopicDetail) bool {
+	return errors.Is(topic.Err, kerr.UnknownTopicOrPartition)
+}
+
+// DescribeFailed reports whether an error, such as a denial, leaves it unknown whether a topic exists.
+func DescribeFailed(topic kadm.TopicDetail) bool {
+	return topic.Err != nil && !IsMissingTopic(topic)
+}
+
+// IsRecreated reports whether a topic's id has changed. It reports false if either id is unknown.
+func IsRecreated(oldID []byte, currentID kadm.TopicID) bool {
+	areKnown := oldID != nil && currentID != kadm.TopicID{}
+	return areKnown && !bytes.Equal(oldID, currentID[:])
+}
+
+// UserTopics returns the topics that a hint may suggest. It returns none if they cannot be listed.
+func (k *Kafka) UserTopics(ctx context.Context) kadm.TopicDetails {
+	topics, _ := k.AllTopics(ctx)
+	topics.FilterInternal()
+	return topics
 }

@@ -1,0 +1,2 @@
+// Package offsets plans and executes a change of committed offsets.
+package offsets
