@@ -8,8 +8,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/suggest"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -46,7 +46,7 @@ func (p *plan) withRepair(c *subcommand.Invocation, breach error) error {
 	if err != nil {
 		return fmt.Errorf("%w\nThe group was not moved, and cannot be read now: %v\nIf production has run, some keys may be "+
 			"stale. Then seek each partition that is past its start back to it:\n%s", breach, err,
-			production.SeekCommands(p.group, p.backlog.spans, p.backlog.client.Address...))
+			suggest.SeekCommands(p.group, p.backlog.spans, p.backlog.client.Address...))
 	}
 	return fmt.Errorf("%w\n%s", breach,
 		strings.TrimSpace("The group was not moved, so it skips nothing. "+state.DescribeRepair(p.backlog.spans)))
@@ -64,7 +64,7 @@ func (p *plan) advance(c *subcommand.Invocation, finished rangefile.Ranges) erro
 		b.state = state
 	}
 
-	command := production.AdvanceCommand(p.group, finished, b.state.ChangeFlags()...)
+	command := suggest.AdvanceCommand(p.group, finished, b.state.ChangeFlags()...)
 	if len(b.state.Claims) > 0 {
 		fmt.Fprintf(c.Stdout, "The group is claimed, so only its sidecars can move it past the finished offsets. Run this "+
 			"at one of them, or the group repeats those:\n  %s\n", c.AddNext("advance", command))

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 )
@@ -26,7 +27,7 @@ func makeKeyPlan(ctx context.Context, r *request, b *backlog) (p *plan, err erro
 		return p, nil
 	}
 
-	k, err := preflight.Connect(ctx, r.config)
+	k, err := remote.ConnectBySettings(ctx, r.config)
 	if err != nil {
 		return nil, err
 	}

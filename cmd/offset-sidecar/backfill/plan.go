@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/keysearch"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -53,7 +54,7 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 		return nil, exit.UsageError(err)
 	}
 
-	k, err := preflight.Connect(ctx, r.config)
+	k, err := remote.ConnectBySettings(ctx, r.config)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +87,7 @@ func makePlan(ctx context.Context, r *request, file rangefile.File) (p *plan, er
 
 	p.object(refuseListener(r.config.Net, settings.DefaultOf("listen")), r.allowListener)
 	if !r.options.AnyOrder {
-		search, err := preflight.SearchKeys(ctx, k, p.remaining)
+		search, err := keysearch.Search(ctx, k, p.remaining)
 		if err != nil {
 			return nil, err
 		}

@@ -14,8 +14,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/production"
 )
 
 // workerVariable has a number that no two running copies of the application share, for their ports and files.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/keysearch"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
@@ -39,7 +39,7 @@ type keySample struct {
 // for a batch at which every worker would fail.
 func sampleKeys(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges, parts int) (*keySample, error) {
 	s := &keySample{byPart: make([]float64, parts), byPartition: map[group.Partition]float64{}}
-	decoder, err := preflight.NewDecoder(true)
+	decoder, err := keysearch.NewDecoder(true)
 	if err != nil {
 		return s, err
 	}

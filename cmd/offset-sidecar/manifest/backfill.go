@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/suggest"
 	"github.com/offset-sidecar/offset-sidecar/internal/input"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
@@ -158,8 +158,8 @@ func refuseSeekFile(path string, file rangefile.File) error {
 		"skip them. A Job by key starts at the group's offsets. Unless you have rewound the group since, move it back "+
 		"(without sidecars, replace --live with --bootstrap BROKER:PORT):\n%s\n"+
 		"Then stop its consumers, and write the Job's file:\n  %s >backlog.json",
-		path, production.SeekCommands(file.Group, file.Ranges.Spans(), "--live", "--execute"),
-		production.GroupsCommand("range", []string{file.Group}, "--backlog", "--bootstrap", "BROKER:PORT"))
+		path, suggest.SeekCommands(file.Group, file.Ranges.Spans(), "--live", "--execute"),
+		suggest.GroupsCommand("range", []string{file.Group}, "--backlog", "--bootstrap", "BROKER:PORT"))
 }
 
 // chooseWorkload selects the one workload, and finds its brokers in the flags or else in its sidecar.

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/suggest"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -91,8 +91,8 @@ func (w *waiter) printAdvance(ctx context.Context) error {
 	brokers, _ := w.job.workerFlag("upstream")
 	var placeholders []phrase.Placeholder
 	if brokers == "" || strings.Contains(brokers, "$(") {
-		brokers = production.BrokerPlaceholder.Name
-		placeholders = append(placeholders, production.BrokerPlaceholder)
+		brokers = suggest.BrokerPlaceholder.Name
+		placeholders = append(placeholders, suggest.BrokerPlaceholder)
 	}
 
 	args := []string{"--bootstrap", brokers}
@@ -100,7 +100,7 @@ func (w *waiter) printAdvance(ctx context.Context) error {
 		args = append(args, "--command-config", "client.properties")
 		placeholders = append(placeholders, phrase.Placeholder{Name: "client.properties", Meaning: "a file with your login"})
 	}
-	command := production.AdvanceCommand(file.Group, file.Ranges.Spans(), append(args, "--execute")...)
+	command := suggest.AdvanceCommand(file.Group, file.Ranges.Spans(), append(args, "--execute")...)
 	fmt.Fprintf(w.invocation.Stdout, "Now move group %s past them, or it processes them again. If its sidecars are running, "+
 		"use the address of one, and add --live if it has members.\n  %s\n",
 		phrase.Group(file.Group), w.invocation.AddNext("advance", command.Explaining(placeholders...)))

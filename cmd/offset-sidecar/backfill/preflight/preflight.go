@@ -16,7 +16,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
@@ -26,12 +25,6 @@ type Absent struct {
 }
 
 func (a Absent) Error() string { return a.Failure.Message }
-
-// Connect connects to --upstream with the sidecar's login.
-func Connect(ctx context.Context, config *settings.Config) (*remote.Kafka, error) {
-	seeds := strings.Join(config.Upstream.Seeds, ",")
-	return remote.Connect(ctx, config.Net, "--upstream", seeds, config.Upstream.Security)
-}
 
 // Identify checks that the partitions exist, and that no topic has been recreated. It returns the ranges with the topic
 // ids that they lacked.

@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/filter"
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/keysearch"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
@@ -94,7 +95,7 @@ func run(c *subcommand.Invocation, open Opener) error {
 	}
 
 	// Even a part that has already failed gets its sidecar. Otherwise its pod would never start, and so never end.
-	decoder, err := preflight.NewDecoder(a.IsByKey())
+	decoder, err := keysearch.NewDecoder(a.IsByKey())
 	if err != nil {
 		return err
 	}
@@ -236,7 +237,7 @@ func (a *attempt) clarifyFailure(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, clarifyTimeout)
 	defer cancel()
-	k, err := preflight.Connect(ctx, a.config)
+	k, err := remote.ConnectBySettings(ctx, a.config)
 	if err != nil {
 		return
 	}

@@ -13,8 +13,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/keysearch"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/input"
@@ -197,7 +198,7 @@ func check(c *subcommand.Invocation) error {
 		return t.checkByKey(ctx, c.Stdout, k)
 	}
 	if !t.options.AnyOrder {
-		search, err := preflight.SearchKeys(ctx, k, t.Ranges)
+		search, err := keysearch.Search(ctx, k, t.Ranges)
 		if err != nil {
 			return err
 		}
@@ -238,7 +239,7 @@ func (t *task) awaitPreflight(ctx context.Context, log io.Writer, limit time.Dur
 
 // preflight checks the part against the upstream cluster, and completes its topic ids. The caller closes the client.
 func (t *task) preflight(ctx context.Context) (_ *remote.Kafka, err error) {
-	k, err := preflight.Connect(ctx, t.config)
+	k, err := remote.ConnectBySettings(ctx, t.config)
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/stray"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -26,7 +26,7 @@ func (a *attempt) watchProduction(ctx context.Context) {
 		return
 	}
 
-	err := production.Watch(ctx, a.config, a.Group, func(members string) {
+	err := stray.Watch(ctx, a.config, a.Group, func(members string) {
 		a.filter.Fail(part.Failuref(part.Unsupported, "a consumer in this pod has joined production's group %s (%s), so "+
 			"the pod is stopped. The application has an address of its own, as in its image or in a file, and may have "+
 			"processed some of production's records: make it take its brokers from the variable that 'manifest' has changed",

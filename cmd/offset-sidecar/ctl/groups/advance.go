@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"

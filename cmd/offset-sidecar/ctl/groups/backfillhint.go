@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/suggest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -86,7 +86,7 @@ func printBackfillCommand(
 	if flags := upstreamFlags(ctx, c, client); flags != nil {
 		command = command.With(flags...)
 	} else {
-		command = command.WithPlaceholder("--upstream", production.BrokerPlaceholder)
+		command = command.WithPlaceholder("--upstream", suggest.BrokerPlaceholder)
 	}
 	application := phrase.Placeholder{Name: "COMMAND", Meaning: "the command that starts the application"}
 	command = command.With("--workers", "4").WithPlaceholder("--", application)

@@ -10,9 +10,9 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/production"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/keysearch"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -158,7 +158,7 @@ func refuseFinished(path string, added rangefile.File) error {
 // warnOfKeys warns if a backfill by offset would refuse some ranges, or may.
 func (s *savedSkips) warnOfKeys(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) {
 	c := s.invocation
-	search, _ := preflight.SearchKeys(ctx, k, ranges) // the seek fails too if it is interrupted
+	search, _ := keysearch.Search(ctx, k, ranges) // the seek fails too if it is interrupted
 	var problem string
 	switch {
 	case search.Found != nil:

@@ -135,6 +135,9 @@ type Member struct {
 	HeartbeatNote string `json:"-"` // suffix for messages; likewise
 }
 
+// IsPlaceholder reports whether m is the member with which sidecars claim a group.
+func (m Member) IsPlaceholder() bool { return len(ClaimingClusters([]Member{m})) > 0 }
+
 // ClaimingClusters returns the sidecar cluster name of each placeholder member in members.
 func ClaimingClusters(members []Member) (clusters []string) {
 	for _, m := range members {

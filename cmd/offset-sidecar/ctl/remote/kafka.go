@@ -216,3 +216,9 @@ func (k *Kafka) WrapErr(what string, err error) error {
 	}
 	return fmt.Errorf("%s: %s: %w", k.Label, phrase.Escape(what), err)
 }
+
+// ConnectBySettings connects to --upstream with the sidecar's login.
+func ConnectBySettings(ctx context.Context, config *settings.Config) (*Kafka, error) {
+	seeds := strings.Join(config.Upstream.Seeds, ",")
+	return Connect(ctx, config.Net, "--upstream", seeds, config.Upstream.Security)
+}

@@ -1,4 +1,5 @@
-package preflight
+// Package keysearch looks for a record with a key in ranges, because a backfill by offset would not keep its order.
+package keysearch
 
 import (
 	"context"
@@ -43,14 +44,14 @@ func NewDecoder(isByKey bool) (*batch.Decoder, error) {
 	return batch.NewDecoder(client), nil
 }
 
-// KeySearch is the result of a search for a record with a key.
-type KeySearch struct {
+// Result is the result of a search for a record with a key.
+type Result struct {
 	Found  *part.KeyedError // nil if it has met none
 	Unread int64            // how many offsets it has had no time for, or the brokers have not served
 }
 
 // Refusal returns the failure that a split by offset would meet, or nil.
-func (s KeySearch) Refusal() error {
+func (s Result) Refusal() error {
 	if s.Found == nil {
 		return nil
 	}
@@ -63,11 +64,11 @@ type stretch struct {
 	unread map[int32]rangefile.Range
 }
 
-// SearchKeys reads ranges until it meets a record with a key, or its time is up.
-func SearchKeys(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) (KeySearch, error) {
+// Search reads ranges until it meets a record with a key, or its time is up.
+func Search(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) (Result, error) {
 	decoder, err := NewDecoder(false)
 	if err != nil {
-		return KeySearch{}, err
+		return Result{}, err
 	}
 	limited, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
@@ -77,14 +78,14 @@ func SearchKeys(ctx context.Context, k *remote.Kafka, ranges rangefile.Ranges) (
 		s := queue[0]
 		before := s.count()
 		if found := s.read(limited, k, decoder); found != nil {
-			return KeySearch{Found: found}, nil
+			return Result{Found: found}, nil
 		}
 		if left := s.count(); left > 0 && left < before {
 			queue = append(queue, s)
 		}
 	}
 
-	var search KeySearch
+	var search Result
 	for _, s := range all {
 		search.Unread += s.count()
 	}

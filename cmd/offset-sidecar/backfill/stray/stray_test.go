@@ -1,4 +1,4 @@
-package production
+package stray
 
 import (
 	"net/netip"

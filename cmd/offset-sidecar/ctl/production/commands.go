@@ -3,35 +3,13 @@ package production
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/suggest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
-
-// BrokerPlaceholder stands for an address that a suggested command needs.
-var BrokerPlaceholder = phrase.Placeholder{Name: "BROKER:PORT", Meaning: "the address of a Kafka broker"}
-
-// GroupsCommand returns a 'groups' subcommand. Its flags come last, where they are easy to edit, unless an argument
-// looks like one.
-func GroupsCommand(name string, args []string, flags ...string) phrase.Command {
-	command := phrase.NewCommand("groups", name)
-	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
-		return command.With(flags...).ForGroups(args...)
-	}
-	return command.With(args...).With(flags...)
-}
-
-// AdvanceCommand returns the command that moves a group across spans.
-func AdvanceCommand(id string, spans rangefile.Ranges, flags ...string) phrase.Command {
-	args := []string{id}
-	for _, r := range spans {
-		args = append(args, r.Argument())
-	}
-	return GroupsCommand("advance", args, flags...)
-}
 
 // ChangeFlags returns the flags that execute a change of the group's offsets. For a claimed group they have no address, because
 // only its sidecars accept that.
@@ -45,16 +23,6 @@ func (s *State) ChangeFlags() []string {
 	return slices.Concat(s.address, []string{"--execute"})
 }
 
-// SeekCommands returns the commands that move a group to the starts of spans, on indented lines.
-func SeekCommands(id string, spans rangefile.Ranges, flags ...string) string {
-	var commands []string
-	for _, r := range spans {
-		args := []string{"--topic", fmt.Sprintf("%s:%d", r.Topic, r.Partition), "--to", fmt.Sprint(r.Start)}
-		commands = append(commands, "  "+GroupsCommand("seek", []string{id}, append(args, flags...)...).String())
-	}
-	return strings.Join(commands, " &&\n")
-}
-
 // seekTo returns the end of a sentence, and the commands that move the group back to the starts of spans.
 func (s *State) seekTo(spans rangefile.Ranges) string {
 	how := "move the group back"
@@ -64,7 +32,7 @@ func (s *State) seekTo(spans rangefile.Ranges) string {
 	case len(s.Consumers) > 0 && !s.IsCoordinated:
 		how = "stop the consumers, and " + how
 	}
-	return how + ":\n" + SeekCommands(s.Group, spans, s.ChangeFlags()...)
+	return how + ":\n" + suggest.SeekCommands(s.Group, spans, s.ChangeFlags()...)
 }
 
 // topicArgs returns partitions as values of --topic.
@@ -81,7 +49,7 @@ func (s *State) seekToEarliest(topics []string) string {
 		flags = append(flags, "--topic", topic)
 	}
 	flags = slices.Concat(flags, []string{"--to", "earliest"}, s.ChangeFlags())
-	return GroupsCommand("seek", []string{s.Group}, flags...).String()
+	return suggest.GroupsCommand("seek", []string{s.Group}, flags...).String()
 }
 
 // DescribeRepair returns what restores the order after production has run beside the copies, or "" if it has read nothing.
@@ -123,7 +91,7 @@ func (s *State) PrintNextStep(c *subcommand.Invocation, spans rangefile.Ranges, 
 	if s.IsCoordinated {
 		args = append(args, s.address...)
 	}
-	resume := c.AddNext("resume", GroupsCommand("resume", []string{s.Group}, append(args, "--execute")...))
+	resume := c.AddNext("resume", suggest.GroupsCommand("resume", []string{s.Group}, append(args, "--execute")...))
 	if s.HasMembers() {
 		fmt.Fprintf(c.Stdout, "The group is still paused. Now resume it at one of its sidecars:\n  %s\n", resume)
 	} else {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -43,7 +42,7 @@ type Client struct {
 func Connect(ctx context.Context, c *subcommand.Invocation, config *settings.Config, id string) (*Client, error) {
 	addr := c.String("bootstrap")
 	if addr == "" {
-		k, err := preflight.Connect(ctx, config)
+		k, err := remote.ConnectBySettings(ctx, config)
 		return AtUpstream(k, config, id), err
 	}
 
@@ -101,7 +100,7 @@ func (c *Client) Read(ctx context.Context) (*State, error) {
 		return nil, err
 	}
 	s := &State{Group: c.Group, Offsets: map[group.Partition]int64{}, Claims: remote.ClaimingClusters(members), address: c.Address}
-	s.Consumers = slices.DeleteFunc(members, isPlaceholder)
+	s.Consumers = slices.DeleteFunc(members, remote.Member.IsPlaceholder)
 
 	// The offsets come after the members, because a member commits before it leaves.
 	offsets, err := lookup.FetchOffsets(ctx, c.Raw, c.Group)
@@ -134,8 +133,6 @@ func (c *Client) Read(ctx context.Context) (*State, error) {
 	}
 	return s, err
 }
-
-func isPlaceholder(m remote.Member) bool { return len(remote.ClaimingClusters([]remote.Member{m})) > 0 }
 
 // readControl adds what the sidecars know of the group's pauses, if they coordinate it.
 func (c *Client) readControl(ctx context.Context, s *State) error {

@@ -14,6 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
+// watchInterval is how often a group is read while a condition must last.
+const watchInterval = 250 * time.Millisecond
+
 // Condition is what a backfill by key needs of its group for as long as it runs: to be stopped at the starts of Spans.
 type Condition struct {
 	// Spans has one range for each partition.

@@ -1,4 +1,5 @@
-package production
+// Package stray watches the real group of a backfill for a copy of the application that has ignored its worker's address.
+package stray
 
 import (
 	"context"
@@ -7,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/preflight"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -26,7 +26,7 @@ const (
 // Watch calls found once, with the new members from this host, if any appear in the real group before ctx ends. It
 // returns once it knows the present members, or with the reason why it cannot watch.
 func Watch(ctx context.Context, config *settings.Config, id string, found func(members string)) error {
-	k, err := preflight.Connect(ctx, config)
+	k, err := remote.ConnectBySettings(ctx, config)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func newLocalMembers(before, now []remote.Member, own []netip.Addr) (found []rem
 	for _, m := range now {
 		isLocal := slices.Contains(own, addressOf(m).Unmap().WithZone(""))
 		isOld := slices.ContainsFunc(before, func(old remote.Member) bool { return old.ID == m.ID })
-		if isLocal && !isOld && !isPlaceholder(m) {
+		if isLocal && !isOld && !m.IsPlaceholder() {
 			found = append(found, m)
 		}
 	}
