@@ -84,24 +84,30 @@ func loginName() string {
 type Change struct {
 	Group   string
 	Targets []group.Target
-	// Command names the subcommand, unless the action has the same name.
-	Command string
 }
 
-// Record reports changes that have been made, and gives up at the first failure.
+// Record is [Send] for a subcommand with the [Flags].
 func Record(
 	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, action group.Action, changes ...Change,
 ) {
-	author := Author(c)
+	WarnIfLost(c, Send(ctx, client, Author(c), action, changes...))
+}
+
+// Send reports changes that have been made, and gives up at the first failure.
+func Send(ctx context.Context, client *sidecars.Client, author group.Author, action group.Action, changes ...Change) error {
 	for _, change := range changes {
-		author.Command = change.Command
 		cmd := &group.Command{ID: rand.Text(), Action: action, Targets: summarize(change.Targets), Author: author}
 		if err := send(ctx, client, change.Group, cmd); err != nil {
-			if author.Reason != "" {
-				c.Warnf("--reason is not recorded: %v\n", err)
-			}
-			return
+			return err
 		}
+	}
+	return nil
+}
+
+// WarnIfLost warns if err, a result of [Send], has cost the user's --reason.
+func WarnIfLost(c *subcommand.Invocation, err error) {
+	if err != nil && c.String("reason") != "" {
+		c.Warnf("--reason is not recorded: %v\n", err)
 	}
 }
 

@@ -28,7 +28,8 @@ func groupsAdvance(c *subcommand.Invocation, result *resetResult) error {
 	if err != nil {
 		return err
 	}
-	if err := checkLiveFlags(c); err != nil {
+	options, err := parseResetOptions(c, offsets.FromBackfill)
+	if err != nil {
 		return err
 	}
 
@@ -45,7 +46,7 @@ func groupsAdvance(c *subcommand.Invocation, result *resetResult) error {
 		}
 		return wanted, nil
 	}
-	if err := resetGroup(c, c.Args[0], fromBackfill, result, positions); err != nil || !c.Bool("execute") {
+	if err := resetGroup(c, c.Args[0], options, result, positions); err != nil || !options.execute {
 		return err
 	}
 	state.PrintNextStep(c, spans, targetsToResume(state, spans))

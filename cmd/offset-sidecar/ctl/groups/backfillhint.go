@@ -33,27 +33,27 @@ func describeRanges(ranges rangefile.Ranges) string {
 }
 
 // printSaveHint mentions --save if a plan without it skips records.
-func printSaveHint(c *subcommand.Invocation, from origin, changes []offsets.Change) {
-	isCovered := c.IsSet("save") || from == fromBackfill
+func (r *reset) printSaveHint(changes []offsets.Change) {
+	isSeek := r.options.Origin == offsets.FromSeek
+	isCovered := r.options.save != "" || r.options.Origin == offsets.FromBackfill
 	if isCovered || !slices.ContainsFunc(changes, func(c offsets.Change) bool { return c.MovesForward() }) {
 		return
 	}
-	if from == fromSeek && skipsNamedRecord(c, len(changes)) && changes[0].Offset == changes[0].OldOffset+1 {
+	if isSeek && r.options.target.namesRecord(len(changes)) && changes[0].Offset == changes[0].OldOffset+1 {
 		return
 	}
 
 	how := "'groups seek --save FILE' keeps skipped offsets"
-	if from == fromSeek && !c.Bool("execute") {
+	if isSeek && !r.options.execute {
 		how = "Add --save FILE to keep their offsets"
 	}
-	phrase.Fprintf(c.Stdout, "This skips records. %s for a backfill: %s.\n", how, seeBackfillHelp)
+	phrase.Fprintf(r.invocation.Stdout, "This skips records. %s for a backfill: %s.\n", how, seeBackfillHelp)
 }
 
-// skipsNamedRecord reports whether a seek in so many partitions looks like one past a bad record: it has one partition,
+// namesRecord reports whether a seek in so many partitions looks like one past a bad record: it has one partition,
 // and an offset or a distance as its target. The last record that it skips is then the bad one.
-func skipsNamedRecord(c *subcommand.Invocation, partitions int) bool {
-	target, err := parseTarget(c.String("to"), time.Now())
-	namesOffset := err == nil && (target.kind == toOffset || target.kind == byDistance)
+func (t seekTarget) namesRecord(partitions int) bool {
+	namesOffset := t.kind == toOffset || t.kind == byDistance
 	return partitions == 1 && namesOffset
 }
 
@@ -61,7 +61,7 @@ func skipsNamedRecord(c *subcommand.Invocation, partitions int) bool {
 // has anything else to backfill.
 func (s *savedSkips) warnOfBadRecord() (hasMore bool) {
 	c := s.invocation
-	if !skipsNamedRecord(c, len(s.logs)) || s.added.Count() == 0 {
+	if !s.options.target.namesRecord(len(s.logs)) || s.added.Count() == 0 {
 		return true
 	}
 

@@ -4,59 +4,75 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// origin is where the wanted positions come from.
-type origin int
+// maxRaisedNotices is how many raised offsets a command lists one by one.
+const maxRaisedNotices = 20
 
-const (
-	fromSeek     origin = iota // a target that the user has named
-	fromHistory                // the group's own past
-	fromBackfill               // the ends of the ranges that a backfill has finished
-	fromGroup                  // another group of the same cluster
-	fromImport                 // a file or another cluster, which may have different topics with the same names
-)
+// resetOptions has the flags of a subcommand that changes offsets.
+type resetOptions struct {
+	offsets.Options
+	execute bool
+	// hasLiveFlag is set if the subcommand has --live, whether or not that is given.
+	hasLiveFlag bool
+	// emptyWait is how long to wait for groups to become empty. A dry run and a live seek do not need that.
+	emptyWait time.Duration
 
-// isCopy reports whether the positions are the present offsets of a group.
-func (o origin) isCopy() bool { return o == fromGroup || o == fromImport }
-
-// eventCommand returns the subcommand that a group's event names beside its action, or "".
-func (o origin) eventCommand() string {
-	return map[origin]string{fromHistory: "undo", fromGroup: "clone", fromImport: "import"}[o]
+	// save and target are the values of --save and --to. Only 'groups seek' sets them.
+	save   string
+	target seekTarget
 }
 
-// reset is one run of a subcommand that changes offsets.
+// parseResetOptions parses the changeFlags, and the liveFlags or waitFlag.
+func parseResetOptions(c *subcommand.Invocation, from offsets.Origin) (resetOptions, error) {
+	author := audit.Author(c)
+	o := resetOptions{execute: c.Bool("execute")}
+	o.Options = offsets.Options{
+		Origin: from, User: author.User, Reason: author.Reason, ReleaseTimeout: c.Duration("release-timeout"),
+		Progress: c.Progress,
+	}
+	o.Live, o.hasLiveFlag = c.Value("live").(bool)
+	if o.execute && !o.Live {
+		o.emptyWait = max(0, c.Duration("wait"))
+	}
+
+	if c.IsSet("release-timeout") && !o.Live {
+		return o, c.UsageError("--release-timeout requires --live")
+	}
+	return o, checkReleaseTimeout(c)
+}
+
+// reset is one run of a subcommand that changes offsets. Package offsets decides, and a reset prints.
 type reset struct {
 	invocation *subcommand.Invocation
 	client     *sidecars.Client
-	from       origin
+	options    resetOptions
 	result     *resetResult
 	// skips is the result's list of failures, which also end up in the subcommand's error.
 	skips *offsets.Skipped
 }
 
-func newReset(c *subcommand.Invocation, client *sidecars.Client, from origin, result *resetResult) *reset {
-	return &reset{invocation: c, client: client, from: from, result: result, skips: &result.Skipped}
+func newReset(c *subcommand.Invocation, client *sidecars.Client, options resetOptions, result *resetResult) *reset {
+	return &reset{invocation: c, client: client, options: options, result: result, skips: &result.Skipped}
 }
 
 // resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
 // because members can still commit until then.
 func resetGroup(
-	c *subcommand.Invocation, group string, from origin, result *resetResult,
+	c *subcommand.Invocation, group string, options resetOptions, result *resetResult,
 	find func(context.Context, *sidecars.Client, *offsets.Skipped) ([]offsets.Position, error),
 ) error {
 	use := sidecars.AdminIfNamed
-	if from == fromHistory {
+	if options.Origin == offsets.FromHistory {
 		use = sidecars.AdminIfConfigured
 	}
 	ctx, client, done, err := connect(c, use)
@@ -65,11 +81,10 @@ func resetGroup(
 	}
 	defer done()
 
-	if err := waitUntilEmpty(ctx, c, client.Kafka, group); err != nil {
+	r := newReset(c, client, options, result)
+	if err := r.awaitEmpty(ctx, group); err != nil {
 		return err
 	}
-
-	r := newReset(c, client, from, result)
 	wanted, err := find(ctx, client, r.skips)
 	if err != nil {
 		return err
@@ -77,120 +92,97 @@ func resetGroup(
 	return r.apply(ctx, wanted)
 }
 
-// apply commits the wanted positions and verifies them or, without --execute, prints what would change.
+// apply plans the change to the wanted positions, and executes it or, without --execute, prints it.
 func (r *reset) apply(ctx context.Context, wanted []offsets.Position) error {
-	wanted, err := dropInvalid(ctx, r.client.Kafka, wanted, r.from, r.skips)
+	plan, err := offsets.NewPlan(ctx, r.client, wanted, r.options.Options)
+	r.printRaised(plan.Raised)
+	r.addSkips(ctx, plan)
 	if err != nil {
 		return err
 	}
-	if err := clampToLogStart(ctx, r.client.Kafka, wanted, r.from, r.invocation.Stderr); err != nil {
-		return err
-	}
 
-	if r.invocation.Bool("live") {
-		return r.applyLive(ctx, wanted)
+	if r.options.Live {
+		return r.applyLive(ctx, plan)
 	}
-	succeeded, err := r.applyStopped(ctx, wanted)
+	succeeded, err := r.applyCommits(ctx, plan)
 	return cmp.Or(err, r.skips.Err(succeeded))
 }
 
-// applyStopped is apply for valid positions of groups without members. It reports whether any succeeded.
-func (r *reset) applyStopped(ctx context.Context, wanted []offsets.Position) (succeeded bool, err error) {
+// applyCommits is apply for the groups that get a plain commit. It reports whether any position has succeeded.
+func (r *reset) applyCommits(ctx context.Context, plan *offsets.Plan) (succeeded bool, err error) {
 	c := r.invocation
-	plan, err := planChanges(ctx, c, r.client, wanted, r.skips)
-	if err != nil {
-		return false, err
+	r.result.putRows(rowsOf(plan.Changes, stateBefore(c)))
+	r.result.AlreadyCorrect = plan.AlreadyCorrect
+	r.result.NewGroups = slices.Clone(plan.NewGroups)
+	for _, l := range plan.Lookalikes {
+		c.Warnf("new group %s differs from existing group %s only in case or Unicode form\n", l.Group, l.Existing)
+		r.result.NewGroups = append(r.result.NewGroups, l.Group)
 	}
-	r.result.putRows(rowsOf(plan.changes, stateBefore(c)))
-	r.result.AlreadyCorrect = plan.alreadyCorrect
-	r.result.NewGroups = slices.Concat(plan.newGroups, plan.lookalikes)
-	printNewGroups(ctx, c, r.client.Kafka, plan.newGroups)
+	printNewGroups(ctx, c, r.client.Kafka, plan.NewGroups)
 
 	// A seek that is refused skips nothing.
-	isRefused := len(plan.unblocked()) == 0 && len(*r.skips) > 0
+	isRefused := len(plan.Unblocked()) == 0 && len(*r.skips) > 0
 	if !isRefused {
-		saved, err := r.saveSkips(ctx, plan.unblocked())
+		saved, err := r.saveSkips(ctx, plan.Unblocked())
 		if err != nil {
 			return false, err
 		}
-		defer saved.printNextStep(ctx, r.client)
+		defer saved.printNextStep(ctx)
 	}
 
-	if !c.Bool("execute") {
+	if !r.options.execute {
 		r.printPlan(ctx, plan)
-		return len(plan.unblocked()) > 0 || plan.alreadyCorrect > 0, nil
-	}
-
-	done, err := r.executePlan(ctx, plan, wanted)
-
-	// The offsets that were already correct are awaited too: an earlier run may have ended before they were mirrored.
-	awaitMirrored(ctx, c, r.client, slices.Concat(plan.recommits, offsets.NewPositions(done)), r.skips)
-	return len(done) > 0 || plan.alreadyCorrect > 0, err
-}
-
-// executePlan commits a plan, and prints the result and how to undo it. It returns the changes that took effect, even
-// with an error.
-func (r *reset) executePlan(ctx context.Context, plan *changePlan, wanted []offsets.Position) (done []offsets.Change, err error) {
-	c := r.invocation
-	if err := recommit(ctx, c, r.client.Kafka, plan.recommits, r.skips); err != nil {
-		return nil, err
-	}
-	changes := plan.unblocked()
-	if len(changes) == 0 {
-		r.printPlan(ctx, plan)
-		return nil, nil
+		return len(plan.Unblocked()) > 0 || plan.AlreadyCorrect > 0, nil
 	}
 
 	before := undoPoint()
-	done, err = commit(ctx, r.client.Kafka, changes, offsets.ByGroup(wanted), r.skips, c.Progress("groups committed"))
-	r.record(ctx, done)
-
-	writeRows(c.Stdout, r.result.putRows(rowsOf(done, rowChanged)), "")
-	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
-		phrase.Quantity(len(done), "offset"), plan.alreadyCorrect)
-	printUndo(ctx, c, r.client, done, plan.newGroups, before)
-	if err != nil {
-		return done, fmt.Errorf("stopped after %d of %s: %w", len(done), phrase.Quantity(len(changes), "offset"), err)
+	committed, err := plan.Commit(ctx)
+	*r.skips = append(*r.skips, committed.Skipped...)
+	if committed.HasBegun {
+		r.printCommitted(ctx, plan, committed, before)
+	} else if err == nil {
+		r.printPlan(ctx, plan)
 	}
-	return done, nil
+
+	*r.skips = append(*r.skips, plan.AwaitMirrored(ctx, committed.Stored)...)
+	return len(committed.Done) > 0 || plan.AlreadyCorrect > 0, err
 }
 
-// record adds an event to each group whose offsets were changed.
-func (r *reset) record(ctx context.Context, done []offsets.Change) {
-	groups := offsets.ByGroup(offsets.NewPositions(done))
-	var events []audit.Change
-	for _, id := range slices.Sorted(maps.Keys(groups)) {
-		event := audit.Change{Group: id, Command: r.from.eventCommand()}
-		for _, p := range groups[id] {
-			event.Targets = append(event.Targets, group.Target{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset})
-		}
-		events = append(events, event)
+func (r *reset) printRaised(raised []offsets.Raised) {
+	out := r.invocation.Stderr
+	for _, p := range raised[:min(len(raised), maxRaisedNotices)] {
+		phrase.Fprintf(out, "%s: offset %d is before the start of the log; using %d\n",
+			phrase.Partition(p.Topic, p.Partition), p.Wanted, p.Offset)
 	}
-	audit.Record(ctx, r.invocation, r.client, group.ResetAction, events...)
+	if more := len(raised) - maxRaisedNotices; more > 0 {
+		phrase.Fprintf(out, "using the start of the log for %s\n", phrase.Quantity(more, "more offset"))
+	}
+}
+
+// printCommitted prints the changes that were made after the given time, and how to undo them.
+func (r *reset) printCommitted(ctx context.Context, plan *offsets.Plan, committed offsets.Committed, before time.Time) {
+	c := r.invocation
+	audit.WarnIfLost(c, committed.EventErr)
+	writeRows(c.Stdout, r.result.putRows(rowsOf(committed.Done, rowChanged)), "")
+	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
+		phrase.Quantity(len(committed.Done), "offset"), plan.AlreadyCorrect)
+	printUndo(ctx, c, r.client, committed.Done, plan.NewGroups, before)
 }
 
 // printPlan prints what would change. That includes the blocked changes, for which the user may stop the consumers.
-func (r *reset) printPlan(ctx context.Context, plan *changePlan) {
+func (r *reset) printPlan(ctx context.Context, plan *offsets.Plan) {
 	c := r.invocation
-	writeRows(c.Stdout, rowsOf(plan.changes, stateBefore(c)), "")
-	previewSkipped(ctx, c, r.client.Kafka, plan.changes)
-	printSaveHint(c, r.from, plan.changes)
+	writeRows(c.Stdout, rowsOf(plan.Changes, stateBefore(c)), "")
+	r.previewSkipped(ctx, plan.Changes)
+	r.printSaveHint(plan.Changes)
 
-	unblocked := len(plan.unblocked())
+	unblocked := len(plan.Unblocked())
 	summary := phrase.Quantity(unblocked, "offset") + " to change"
-	if blocked := len(plan.changes) - unblocked; blocked > 0 {
+	if blocked := len(plan.Changes) - unblocked; blocked > 0 {
 		summary += fmt.Sprintf(", %d blocked by active members", blocked)
 	}
 	phrase.Fprintf(c.Stdout, "%s, %d already correct. %s\n",
-		summary, plan.alreadyCorrect, subcommand.DryRunNotice(unblocked > 0))
-}
-
-// offsetText formats an offset for a table, with "-" for a negative one.
-func offsetText(offset int64) string {
-	if offset < 0 {
-		return "-"
-	}
-	return fmt.Sprint(offset)
+		summary, plan.AlreadyCorrect, subcommand.DryRunNotice(unblocked > 0))
 }
 
 // printNewGroups lists the groups that would be created. For a single group it also suggests a similar existing name.

@@ -17,6 +17,10 @@ func groupsClone(c *subcommand.Invocation, result *resetResult) error {
 	if len(c.Args) != 2 || c.Args[0] == c.Args[1] {
 		return c.UsageError("expected two different groups, FROM and TO")
 	}
+	options, err := parseResetOptions(c, offsets.FromGroup)
+	if err != nil {
+		return err
+	}
 	source := c.Args[0]
 	destination := c.Args[1]
 
@@ -35,7 +39,7 @@ func groupsClone(c *subcommand.Invocation, result *resetResult) error {
 		}
 		return wanted, reportLeftovers(ctx, c, client.Kafka, destination, committed, skips)
 	}
-	return resetGroup(c, destination, fromGroup, result, positions)
+	return resetGroup(c, destination, options, result, positions)
 }
 
 // reportLeftovers adds to skips the partitions in which a clone would keep an offset that its source does not have.

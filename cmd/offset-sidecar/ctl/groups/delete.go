@@ -20,22 +20,27 @@ func groupsDelete(c *subcommand.Invocation, result *resetResult) error {
 	if err != nil {
 		return err
 	}
+	options, err := parseResetOptions(c, offsets.FromSeek)
+	if err != nil {
+		return err
+	}
 	ctx, client, done, err := connect(c, sidecars.AdminIfNamed)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	if err := waitUntilEmpty(ctx, c, client.Kafka, name); err != nil {
+	r := newReset(c, client, options, result)
+	if err := r.awaitEmpty(ctx, name); err != nil {
 		return err
 	}
-	changes, err := planDeletion(ctx, c, client, name)
+	changes, err := r.planDeletion(ctx, name)
 	if err != nil {
 		return err
 	}
 
 	writeRows(c.Stdout, result.putRows(rowsOf(changes, stateBefore(c))), "")
-	if !c.Bool("execute") {
+	if !options.execute {
 		phrase.Fprintf(c.Stdout, "Group %s and its %s would be deleted. %s\n",
 			phrase.Group(name), phrase.Quantity(len(changes), "offset"), subcommand.DryRunNotice(true))
 		return nil
@@ -49,7 +54,7 @@ func groupsDelete(c *subcommand.Invocation, result *resetResult) error {
 	audit.Record(ctx, c, client, group.DeleteAction, audit.Change{Group: name})
 	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
 
-	if err := awaitDeletionMirrored(ctx, client, name); err != nil {
+	if err := offsets.AwaitDeletionMirrored(ctx, client, name); err != nil {
 		result.Skipped.AddUnmirrored(name, err)
 	}
 	printUndoOfDeletion(ctx, c, client, changes, before)
@@ -74,9 +79,8 @@ func printUndoOfDeletion(
 }
 
 // planDeletion returns a change to offsets.None for each of a group's offsets. The group must exist and have no members.
-func planDeletion(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, name string,
-) ([]offsets.Change, error) {
+func (r *reset) planDeletion(ctx context.Context, name string) ([]offsets.Change, error) {
+	client := r.client
 	if _, err := findGroup(ctx, client.Kafka, name); err != nil {
 		return nil, err
 	}
@@ -85,7 +89,8 @@ func planDeletion(
 		return nil, err
 	}
 	if len(members) > 0 {
-		return nil, fmt.Errorf("cannot delete %s: %w", phrase.Group(name), inUseError(ctx, c, client, name, members, ""))
+		inUse := r.withInUseAdvice(offsets.RefuseInUse(ctx, client, name, members), "")
+		return nil, fmt.Errorf("cannot delete %s: %w", phrase.Group(name), inUse)
 	}
 
 	committed, err := client.Kafka.CommittedOffsets(ctx, name)

@@ -5,7 +5,7 @@
 //
 // The subcommands share how they find groups (find.go, patterns.go) and partitions (selection.go, coverage.go,
 // topics.go), and how they write files (outputfile.go) and suggest commands (suggest.go). If one group or partition
-// fails, it is reported and the others are still processed (skipped.go). Those that change something collect their JSON
+// fails, it is reported and the others are still processed. Those that change something collect their JSON
 // output in result.go.
 //
 // # Inspecting groups
@@ -22,18 +22,13 @@
 //
 // # Changing offsets
 //
-// These subcommands differ only in how they find the positions (position.go) that a group should have: seek.go, undo.go,
-// advance.go, clone.go and import.go, which reads what export.go writes. All take the same steps (changes.go), of which
-// a dry run takes the first two:
+// These subcommands differ only in how they find the positions that a group should have: seek.go, undo.go, advance.go,
+// clone.go and import.go, which reads what export.go writes. Their flags become options once (changes.go), from which
+// package offsets plans and executes the change. This package prints the plan, with the records that it would skip
+// (preview.go) and advice for a group in use (inuse.go), and then the result and how to undo it (undohint.go).
 //
-//  1. Check them against the topics and the bounds of their logs (validate.go).
-//  2. Compare them with the group, which must have no members (changeplan.go, inuse.go), and show the records that would
-//     be skipped (preview.go).
-//  3. Commit them, and read them back (commit.go).
-//  4. Print how to undo the change (undohint.go), and wait until the upstream cluster has it (mirrored.go).
-//
-// A deletion (delete.go) ends with the last step too. A command exits with 0 only if the whole change is made and, for a
-// mirrored group, is in the upstream cluster.
+// A command exits with 0 only if the whole change is made and, for a mirrored group, is in the upstream cluster. That
+// includes a deletion (delete.go).
 //
 // An import from another cluster first compares the records at its offsets (importcheck.go).
 //
@@ -44,7 +39,7 @@
 // # Changing a running group
 //
 // The sidecars themselves change a group whose members run. The subcommand sends them a command for a pause (pause.go,
-// pauseoutput.go) or a live seek (live.go, liveoutput.go), which replaces steps 2 and 3. It then only watches whether the
+// pauseoutput.go) or a live seek (live.go, liveoutput.go). It then only watches whether the
 // members follow (progress.go, follow.go, partitionseek.go, seekverdict.go), so interrupting it cancels nothing.
 //
 // Both commands name the members that they stop (members.go, impact.go), fit themselves to the group's framework

@@ -119,7 +119,7 @@ func mayHaveOffsets(ctx context.Context, k *remote.Kafka, id string) bool {
 	if err != nil || len(committed) == 0 {
 		return err != nil
 	}
-	existing, err := dropMissingPartitions(ctx, k, offsets.PositionsOf(id, committed), new(offsets.Skipped))
+	existing, err := offsets.DropMissingPartitions(ctx, k, offsets.PositionsOf(id, committed), new(offsets.Skipped))
 	return err != nil || len(existing) > 0
 }
 
@@ -177,7 +177,7 @@ func exportPositions(
 		}
 
 		// A sidecar keeps the offsets of a deleted topic for a while.
-		return dropMissingPartitions(ctx, client.Kafka, all, skips)
+		return offsets.DropMissingPartitions(ctx, client.Kafka, all, skips)
 	}
 
 	skips.Add("groups whose offsets are kept upstream, and changes made directly in Kafka",

@@ -13,7 +13,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 const (
@@ -27,12 +26,11 @@ const (
 // liveSeek is the seek of one running group. It is sent with start, followed with refresh, and ended with stopWaiting.
 type liveSeek struct {
 	progress
+	planned    *offsets.Seek
 	cmd        group.Command
 	partitions []*partitionSeek
 	// widest has the changes from the lowest offsets at which the group could continue without this seek.
-	widest []offsets.Change
-	// stalled has the names of the members in cmd.Stalled.
-	stalled []group.MemberName
+	widest  []offsets.Change
 	members *memberWatch
 
 	// state is the last one received. It is outdated if lastPollFailed is set.
@@ -51,21 +49,19 @@ type liveSeek struct {
 	undoTo time.Time
 }
 
-// newLiveSeek returns a seek that has not been sent yet, given the group's state and offsets.
-func newLiveSeek(
-	output progress, cmd group.Command, state *group.Description, committed kadm.OffsetResponses,
-) *liveSeek {
-	s := &liveSeek{progress: output, cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
+// newLiveSeek returns a seek that has not been sent yet.
+func newLiveSeek(output progress, planned *offsets.Seek) *liveSeek {
+	cmd, state := planned.Command, planned.State
+	s := &liveSeek{progress: output, planned: planned, cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
 	s.working = map[string]bool{}
 	s.owners = ownersIn(state)
-	s.stalled = addStalled(&s.cmd, state)
 	s.members = newMemberWatch(state, &s.cmd)
 
 	earlierSeeks := seeksByPartition(state)
 	for _, target := range cmd.Targets {
 		partition := partitionOf(target)
 
-		from := offsets.In(committed, target.Topic, target.Partition)
+		from := offsets.In(planned.Committed, target.Topic, target.Partition)
 		if target.OnlyForward {
 			target.Offset = max(target.Offset, from)
 		}
@@ -124,10 +120,10 @@ func (s *liveSeek) changes() (all []offsets.Change) {
 }
 
 // start sends the command, and takes in the first report.
-func (s *liveSeek) start(ctx context.Context, client *sidecars.Client, deadline time.Time) error {
+func (s *liveSeek) start(ctx context.Context, deadline time.Time) error {
 	s.hintAt = time.Now().Add(removalHintAfter)
 	beforeSending := undoPoint()
-	state, err := s.send(ctx, client, deadline)
+	state, err := s.planned.Send(ctx, deadline)
 	if err != nil {
 		return err
 	}
@@ -145,22 +141,6 @@ func (s *liveSeek) start(ctx context.Context, client *sidecars.Client, deadline 
 	}
 	s.undoTo = slices.MinFunc(times, time.Time.Compare)
 	return nil
-}
-
-// send returns the group's state once the sidecars have accepted the command.
-func (s *liveSeek) send(ctx context.Context, client *sidecars.Client, deadline time.Time) (*group.Description, error) {
-	state, err := client.Execute(ctx, deadline, s.group, &s.cmd)
-	if !sidecars.IsRefusal(err) {
-		return state, err
-	}
-
-	// The sidecars may have refused only a retry, after accepting an attempt whose response was lost.
-	state, _ = client.Validate(ctx, s.group, nil)
-	isOurs := func(seek group.Seek) bool { return seek.Command == s.cmd.ID }
-	if state != nil && slices.ContainsFunc(state.Control.Seeks, isOurs) {
-		return state, nil
-	}
-	return nil, err
 }
 
 // refresh polls the group, and the logs of the partitions that are still pending.

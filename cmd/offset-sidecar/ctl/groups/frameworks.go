@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
@@ -17,15 +18,6 @@ import (
 // frameworkOf returns the framework of a group's members, or the zero value.
 func frameworkOf(d *group.Description) quirks.Framework {
 	return quirks.FrameworkOf(d.Protocol, d.Group, subscribedTopics(d))
-}
-
-func isChangelog(d *group.Description, topic string) bool {
-	return quirks.IsChangelog(d.Protocol, d.Group, topic)
-}
-
-func changelogError(topic string) error {
-	return fmt.Errorf("topic %s is a changelog, from which the application restores its state; "+
-		"name its input topics instead", topic)
 }
 
 // warnAboutFramework prints what else a seek or pause does to the members, or that this is not known.
@@ -53,8 +45,8 @@ func (p *progress) warnAboutFramework(d *group.Description, action group.Action)
 // fitToFramework adapts a pause or resume to the group's framework, or returns why it cannot work.
 func (p *pauseChange) fitToFramework(ctx context.Context, d *group.Description) error {
 	for _, t := range p.cmd.Targets {
-		if p.cmd.Action == group.PauseAction && isChangelog(d, t.Topic) {
-			return changelogError(t.Topic)
+		if p.cmd.Action == group.PauseAction && quirks.IsChangelog(d.Protocol, d.Group, t.Topic) {
+			return offsets.ChangelogError(t.Topic)
 		}
 	}
 
@@ -123,27 +115,4 @@ func areCopartitioned(partitions []group.Partition, isWithheld func(group.Partit
 		}
 	}
 	return true
-}
-
-// fitSeekToFramework leaves the group's changelogs out of a seek, or returns why the seek cannot work.
-func (p *progress) fitSeekToFramework(d *group.Description, cmd *group.Command) error {
-	firstTopic := cmd.Targets[0].Topic
-	var inputs []group.Target
-	var changelogs selection
-	for _, t := range cmd.Targets {
-		if isChangelog(d, t.Topic) {
-			changelogs.add(t.Topic, t.Partition)
-		} else {
-			inputs = append(inputs, t)
-		}
-	}
-	if len(inputs) == 0 {
-		return changelogError(firstTopic)
-	}
-
-	cmd.Targets = inputs
-	for _, topic := range changelogs.topics() {
-		p.announce(topic, "leaving out the changelog "+topic+", whose offsets the application does not use")
-	}
-	return nil
 }

@@ -97,7 +97,7 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 
 	var ignored offsets.Skipped
 	wanted, _ := plan.positions(&q, &ignored)
-	wanted, err = dropInvalid(ctx, client.Kafka, wanted, fromHistory, &ignored)
+	wanted, err = offsets.DropInvalid(ctx, client.Kafka, wanted, offsets.FromHistory, &ignored)
 	if err != nil {
 		return nil
 	}

@@ -29,17 +29,18 @@ func groupsImport(c *subcommand.Invocation, result *resetResult) error {
 	if isFromFile && c.IsSet("from-config") {
 		return c.UsageError("--from-config needs --from HOST:PORT")
 	}
-	if err := checkLiveFlags(c); err != nil {
+	options, err := parseResetOptions(c, offsets.FromImport)
+	if err != nil {
 		return err
 	}
 
 	if isFromCluster {
-		return importCluster(c, result)
+		return importCluster(c, options, result)
 	}
-	return importFile(c, result)
+	return importFile(c, options, result)
 }
 
-func importFile(c *subcommand.Invocation, result *resetResult) error {
+func importFile(c *subcommand.Invocation, options resetOptions, result *resetResult) error {
 	skips := &result.Skipped
 	wanted, err := readImportFile(c, skips)
 	if err != nil {
@@ -55,10 +56,10 @@ func importFile(c *subcommand.Invocation, result *resetResult) error {
 	if !c.Bool("trust-offsets") {
 		c.Warnf("nothing shows that the file's offsets come from this cluster; %s\n", uncheckable)
 	}
-	return importPositions(ctx, c, client, wanted, result)
+	return newReset(c, client, options, result).importPositions(ctx, wanted)
 }
 
-func importCluster(c *subcommand.Invocation, result *resetResult) error {
+func importCluster(c *subcommand.Invocation, options resetOptions, result *resetResult) error {
 	sourceCtx, stop := c.Interruptible()
 	defer stop()
 	source, err := remote.ConnectWithFile(sourceCtx, c, "--from", c.String("from"))
@@ -92,7 +93,7 @@ func importCluster(c *subcommand.Invocation, result *resetResult) error {
 	}
 
 	// This reports a missing partition once, where a reset reports it for each group and line of a file.
-	wanted, err = dropMissingPartitions(ctx, client.Kafka, wanted, skips)
+	wanted, err = offsets.DropMissingPartitions(ctx, client.Kafka, wanted, skips)
 	if err != nil {
 		return err
 	}
@@ -100,17 +101,15 @@ func importCluster(c *subcommand.Invocation, result *resetResult) error {
 	kept := offsets.TopicsOf(wanted)
 	refused := slices.DeleteFunc(topics, func(topic string) bool { return slices.Contains(kept, topic) })
 	explainRenamedTopics(ctx, client.Kafka, source, refused, skips)
-	return importPositions(ctx, c, client, wanted, result)
+	return newReset(c, client, options, result).importPositions(ctx, wanted)
 }
 
-func importPositions(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, wanted []offsets.Position, result *resetResult,
-) error {
+func (r *reset) importPositions(ctx context.Context, wanted []offsets.Position) error {
 	ids := slices.Sorted(maps.Keys(offsets.ByGroup(wanted)))
-	if err := waitUntilEmpty(ctx, c, client.Kafka, ids...); err != nil {
+	if err := r.awaitEmpty(ctx, ids...); err != nil {
 		return err
 	}
-	return newReset(c, client, fromImport, result).apply(ctx, wanted)
+	return r.apply(ctx, wanted)
 }
 
 // readImportFile returns the positions to import from FILE, and prints how many rows it has read and ignored.

@@ -7,16 +7,15 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // printPlan follows the table of a plan with the members that the seek affects, and the records that it replays or skips.
-func (s *liveSeek) printPlan(ctx context.Context, k *remote.Kafka, from origin) {
+func (s *liveSeek) printPlan(ctx context.Context, r *reset) {
 	out := s.invocation.Stdout
 	changes := s.changes()
-	previewSkipped(ctx, s.invocation, k, changes)
+	r.previewSkipped(ctx, changes)
 
 	var toReplay, toSkip int64
 	for _, c := range changes {
@@ -28,7 +27,7 @@ func (s *liveSeek) printPlan(ctx context.Context, k *remote.Kafka, from origin) 
 	}
 	phrase.Fprintf(out, "%s to replay and %d to skip, counted from the committed offsets.\n",
 		phrase.Quantity(int(toReplay), "record"), toSkip)
-	printSaveHint(s.invocation, from, changes)
+	r.printSaveHint(changes)
 	if s.replacesUnsettledSeek() {
 		s.invocation.Warnf("this replaces a recent seek, so FROM may not be where the consumers are\n")
 	}
@@ -44,7 +43,7 @@ func (s *liveSeek) printPlan(ctx context.Context, k *remote.Kafka, from origin) 
 		phrase.Fprintf(out, "None of these partitions is assigned at present.\n")
 	default:
 		s.impact.Affected = printImpact(out, s.state, s.cmd.Targets)
-		s.printRemoval(&s.cmd, s.stalled)
+		s.printRemoval(&s.cmd, s.planned.Stalled)
 	}
 }
 

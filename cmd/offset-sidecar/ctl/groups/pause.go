@@ -155,7 +155,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	p.before = d.Control.Pauses.WithoutHolds()
 	p.keptOut = d.Control.KeepsOut
 	p.assignor = d.Protocol
-	p.stalled = addStalled(&p.cmd, d)
+	p.stalled = sidecars.AddStalled(&p.cmd, d)
 	p.members = newMemberWatch(d, &p.cmd)
 	if p.cmd.Action == group.ResumeAction {
 		return p.planResume(ctx, d)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -14,7 +15,7 @@ import (
 
 // awaitCopy waits briefly for that, and returns the latest state.
 func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *group.Description {
-	ctx, cancel := context.WithTimeout(ctx, copyWait)
+	ctx, cancel := context.WithTimeout(ctx, offsets.CopyWait)
 	defer cancel()
 
 	for p.isBeingCopied(state) && nextPoll(ctx, state) {

@@ -22,10 +22,12 @@ const (
 
 // previewSkipped prints the first records that the changes of 'groups seek' or 'groups undo' skip, if it can read them.
 // It does so only in a dry run, which keeps record contents out of the logs of scripts.
-func previewSkipped(ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, changes []offsets.Change) {
-	if !c.IsSet("to") || c.Bool("execute") {
+func (r *reset) previewSkipped(ctx context.Context, changes []offsets.Change) {
+	isSeekOrUndo := r.options.Origin == offsets.FromSeek || r.options.Origin == offsets.FromHistory
+	if !isSeekOrUndo || r.options.execute {
 		return
 	}
+	c, k := r.invocation, r.client.Kafka
 	ctx, cancel := context.WithTimeout(ctx, previewTimeout)
 	defer cancel()
 

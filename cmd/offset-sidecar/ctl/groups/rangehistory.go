@@ -110,11 +110,7 @@ func (h *windowHistory) of(p group.Partition) *consumption {
 // readWindowHistory reads the group's commits from the window's start on.
 func (q *rangeQuery) readWindowHistory(ctx context.Context) (*windowHistory, error) {
 	// The members are read first, so that the history has the last commit of one that leaves meanwhile.
-	listed, isConclusive, err := q.client.Kafka.FindGroups(ctx, q.group)
-	if err != nil {
-		return nil, err
-	}
-	current, err := readCurrentGroup(ctx, q.client.Kafka, q.group, listed, isConclusive)
+	members, err := offsets.Members(ctx, q.client.Kafka, q.group)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +122,7 @@ func (q *rangeQuery) readWindowHistory(ctx context.Context) (*windowHistory, err
 		return nil, noKafkaHistoryError(ctx, q.client.Kafka, q.group)
 	}
 
-	h := &windowHistory{start: plan, partitions: map[group.Partition]*consumption{}, hasMembers: current.hasMembers()}
+	h := &windowHistory{start: plan, partitions: map[group.Partition]*consumption{}, hasMembers: len(members) > 0}
 	h.gaps = plan.gapsUntil(q.to, plan.server.Mode)
 	usesKafka := q.source != sourceSidecars && !plan.isPrivate
 	if usesKafka && len(h.gaps) > 0 && plan.kafka.Commits == nil {
@@ -137,7 +133,7 @@ func (q *rangeQuery) readWindowHistory(ctx context.Context) (*windowHistory, err
 	feed := h.newFeed(q.to, 0)
 	afterWindow := h.addSidecars(feed, q.window)
 	if usesKafka && plan.kafkaErr == nil {
-		plan.kafkaErr = q.addKafkaCommits(ctx, h, q.copyDelay(plan, current.members))
+		plan.kafkaErr = q.addKafkaCommits(ctx, h, q.copyDelay(plan, members))
 	}
 	isKafkaRequired := plan.local == nil || len(plan.partitionsIn(inKafka)) > 0
 	if plan.kafkaErr != nil && isKafkaRequired {

@@ -23,9 +23,6 @@ const (
 
 	releaseTimeoutDefault = "15s, for stalled members only"
 
-	// maxStalledBytes limits the member ids in a command, so that the sidecars do not refuse it as too large.
-	maxStalledBytes = 32 << 10
-
 	// removalHintAfter is longer than a member that is not busy takes to notice a rebalance.
 	removalHintAfter = 6 * time.Second
 )
@@ -42,25 +39,6 @@ func checkReleaseTimeout(c *subcommand.Invocation) error {
 // remove members that are only slow.
 func releaseTimeoutMillis(c *subcommand.Invocation) int32 {
 	return int32(c.Duration("release-timeout").Milliseconds())
-}
-
-// addStalled names the group's stalled members in a command, and returns them. The command replaces an unfinished one,
-// so it also names the members that were named there.
-func addStalled(cmd *group.Command, d *group.Description) (names []group.MemberName) {
-	stalled := d.Stalled
-	if earlier := d.Control.Removal; earlier != nil {
-		stalled = slices.Concat(stalled, earlier.Stalled)
-	}
-
-	size := 0
-	for _, m := range d.Members {
-		if slices.Contains(stalled, m.ID) && size+len(m.ID) <= maxStalledBytes {
-			size += len(m.ID)
-			names = append(names, m.MemberName)
-			cmd.Stalled = append(cmd.Stalled, m.ID)
-		}
-	}
-	return names
 }
 
 // printRemoval prints which members a command may remove.

@@ -120,7 +120,7 @@ func writeRows(w io.Writer, rows []offsetRow, detail string) {
 	}
 	for _, row := range rows {
 		phrase.Fprintf(t, "\n%s\t%s\t%d\t%s\t%s",
-			phrase.Group(row.Group), row.Topic, row.Partition, offsetText(row.From), offsetText(row.To))
+			phrase.Group(row.Group), row.Topic, row.Partition, offsets.Text(row.From), offsets.Text(row.To))
 		if detail != "" {
 			phrase.Fprintf(t, "\t%s\t%s", cmp.Or(row.Member, &group.MemberName{Client: "-"}).String(), row.Detail)
 		}

@@ -28,27 +28,24 @@ var saveFlag = []cli.Flag{&cli.StringFlag{
 	Usage: "before seeking, add the offsets that are skipped to the range file `FILE`, for 'backfill'",
 }}
 
-// checkSaveFlag fails if --save names a file that cannot take the group's ranges.
-func checkSaveFlag(c *subcommand.Invocation, id string) error {
+// parseSaveFlag returns the value of --save, or "". It fails if that file cannot take the group's ranges.
+func parseSaveFlag(c *subcommand.Invocation, id string) (path string, err error) {
 	if !c.IsSet("save") {
-		return nil
+		return "", nil
 	}
-	path := c.String("save")
+	path = c.String("save")
 	if path == "" || path[0] == '-' {
-		return c.UsageError(fmt.Sprintf("--save %q: expected the name of a file", path))
+		return "", c.UsageError(fmt.Sprintf("--save %q: expected the name of a file", path))
 	}
 	if _, err := rangefile.Widened(path, rangefile.File{Group: id}); err != nil {
-		return exit.UsageError(fmt.Errorf("--save: %w; choose another file", err))
+		return "", exit.UsageError(fmt.Errorf("--save: %w; choose another file", err))
 	}
-	return nil
+	return path, nil
 }
 
-// emptyPartitions returns the partitions that the group reads, but in which it has no offset, if a seek of --all-topics is
-// saved. It fails if one has records: a consumer that starts at the newest record would skip them, and no file would have them.
+// emptyPartitions returns the partitions that the group reads, but in which it has no offset, for a seek of --all-topics that
+// is saved. It fails if one has records: a consumer that starts at the newest record would skip them, and no file would have them.
 func emptyPartitions(ctx context.Context, c *subcommand.Invocation, client *sidecars.Client) (empty selection, err error) {
-	if !c.IsSet("save") || !c.Bool("all-topics") {
-		return nil, nil
-	}
 	reader := productionClient(ctx, c, client)
 	state, err := reader.Read(ctx)
 	if err != nil {
@@ -83,8 +80,7 @@ func emptyPartitions(ctx context.Context, c *subcommand.Invocation, client *side
 //
 // It is nil without --save and in a dry run. Its methods then do nothing.
 type savedSkips struct {
-	invocation *subcommand.Invocation
-	result     *resetResult
+	*reset
 	// logs has each partition of the seek as a range from the start of its log.
 	logs map[group.Partition]rangefile.Range
 	file rangefile.File
@@ -96,24 +92,24 @@ type savedSkips struct {
 func (r *reset) saveSkips(ctx context.Context, changes []offsets.Change) (*savedSkips, error) {
 	c := r.invocation
 	k := r.client.Kafka
-	if !c.IsSet("save") {
+	if r.options.save == "" {
 		return nil, nil
 	}
-	s := &savedSkips{invocation: c, result: r.result, logs: map[group.Partition]rangefile.Range{}}
+	s := &savedSkips{reset: r, logs: map[group.Partition]rangefile.Range{}}
 	if err := s.readLogs(ctx, k, changes); err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
 	}
 
 	widen, verb := rangefile.Widened, "Would save"
-	if c.Bool("execute") {
+	if s.options.execute {
 		widen, verb = rangefile.Add, "Saved"
 	}
 	added := s.skippedBy(changes)
-	if err := refuseFinished(c.String("save"), added); err != nil {
+	if err := refuseFinished(s.options.save, added); err != nil {
 		return nil, exit.UsageError(fmt.Errorf("--save: %w; choose a new name for the file. No offset was changed", err))
 	}
 	s.warnOfKeys(ctx, k, added.Ranges)
-	file, err := widen(c.String("save"), added)
+	file, err := widen(s.options.save, added)
 	if err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
 	}
@@ -126,8 +122,8 @@ func (r *reset) saveSkips(ctx context.Context, changes []offsets.Change) (*saved
 		besides = fmt.Sprintf(", which already has %d more", earlier)
 	}
 	phrase.Fprintf(c.Stdout, "%s the offsets of %s to %s%s.\n",
-		verb, describeRanges(added.Ranges), c.String("save"), besides)
-	if !c.Bool("execute") {
+		verb, describeRanges(added.Ranges), s.options.save, besides)
+	if !s.options.execute {
 		return nil, nil
 	}
 
@@ -172,9 +168,9 @@ func (s *savedSkips) warnOfKeys(ctx context.Context, k *remote.Kafka, ranges ran
 
 	// After the seek, the group's backlog lacks these records.
 	ordered := fmt.Sprintf("do not seek, but use 'backfill --group %s --by-key'", phrase.ShellQuote(c.Args[0]))
-	if c.Bool("execute") {
+	if s.options.execute {
 		ordered = fmt.Sprintf("use 'backfill %s --by-key', which prints the seeks that move the group back, or 'groups undo'",
-			phrase.ShellQuote(c.String("save")))
+			phrase.ShellQuote(s.options.save))
 	}
 	c.Warnf("--save: %s, with which an old record can overwrite a newer one. To keep each key in order, %s\n", problem, ordered)
 }
@@ -255,27 +251,27 @@ func (s *savedSkips) widen(done []offsets.Change) error {
 		return nil
 	}
 
-	file, err := rangefile.Add(s.invocation.String("save"), more)
+	file, err := rangefile.Add(s.options.save, more)
 	if err != nil {
 		return fmt.Errorf("--save: %w; the seek has also skipped %v, so add that to the file", err, missing)
 	}
 	s.file = file
 	s.result.Saved = s.added.Union(missing).ForOutput()
 
-	if err := refuseFinished(s.invocation.String("save"), more); err != nil {
+	if err := refuseFinished(s.options.save, more); err != nil {
 		return fmt.Errorf("--save: %w, but the seek has skipped them again; delete that list", err)
 	}
 	return nil
 }
 
 // printNextStep prints how to process the file.
-func (s *savedSkips) printNextStep(ctx context.Context, client *sidecars.Client) {
+func (s *savedSkips) printNextStep(ctx context.Context) {
 	if s == nil || s.file.Ranges.Count() == 0 {
 		return
 	}
 	c := s.invocation
 	phrase.Fprintf(c.Stdout, "\n%s has %s. Once skipped, they do not count as lag, and only a backfill processes them.\n",
-		c.String("save"), describeRanges(s.file.Ranges))
+		s.options.save, describeRanges(s.file.Ranges))
 
 	// A container can be replaced at any time, and may have no tools with which to copy a file out of it.
 	if isInContainer(c) {
@@ -283,6 +279,6 @@ func (s *savedSkips) printNextStep(ctx context.Context, client *sidecars.Client)
 	}
 
 	if hasMore := s.warnOfBadRecord(); hasMore {
-		printBackfillCommand(ctx, c, client, c.Stdout, c.String("save"))
+		printBackfillCommand(ctx, c, s.client, c.Stdout, s.options.save)
 	}
 }

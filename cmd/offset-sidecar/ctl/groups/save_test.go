@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"flag"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -10,15 +9,13 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/urfave/cli/v2"
 )
 
 func TestSavedStartIsLoweredButNeverRaised(t *testing.T) {
-	flags := flag.NewFlagSet("seek", flag.ContinueOnError)
-	path := flags.String("save", filepath.Join(t.TempDir(), "gap.json"), "")
-	saved := &savedSkips{result: &resetResult{},
-		invocation: &subcommand.Invocation{Context: cli.NewContext(nil, flags, nil), Args: []string{"g"}},
-		logs:       map[group.Partition]rangefile.Range{{Topic: "t"}: {Topic: "t", Start: 10}},
+	path := filepath.Join(t.TempDir(), "gap.json")
+	saved := &savedSkips{
+		reset: newReset(&subcommand.Invocation{Args: []string{"g"}}, nil, resetOptions{save: path}, &resetResult{}),
+		logs:  map[group.Partition]rangefile.Range{{Topic: "t"}: {Topic: "t", Start: 10}},
 	}
 
 	for _, step := range []struct{ replaced, wantStart int64 }{{50, 50}, {70, 50}, {40, 40}, {offsets.None, 10}} {
@@ -26,7 +23,7 @@ func TestSavedStartIsLoweredButNeverRaised(t *testing.T) {
 		if err := saved.widen([]offsets.Change{seek}); err != nil {
 			t.Fatal(err)
 		}
-		file, err := rangefile.Read(*path)
+		file, err := rangefile.Read(path)
 		want := rangefile.Ranges{{Topic: "t", Start: step.wantStart, Stop: 100}}
 		if err != nil || !slices.Equal(file.Ranges, want) {
 			t.Errorf("after replacing offset %d: got %v, %v; want %v", step.replaced, file.Ranges, err, want)

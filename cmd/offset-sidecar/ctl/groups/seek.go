@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
@@ -24,7 +23,8 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 	if err != nil {
 		return err
 	}
-	if err := checkLiveFlags(c); err != nil {
+	options, err := parseResetOptions(c, offsets.FromSeek)
+	if err != nil {
 		return err
 	}
 
@@ -36,7 +36,9 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 	if err != nil {
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
-	if err := checkSaveFlag(c, c.Args[0]); err != nil {
+	options.target = target
+	options.save, err = parseSaveFlag(c, c.Args[0])
+	if err != nil {
 		return err
 	}
 
@@ -50,14 +52,16 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 	}
 
 	positions := func(ctx context.Context, client *sidecars.Client, skips *offsets.Skipped) ([]offsets.Position, error) {
-		empty, err := emptyPartitions(ctx, c, client)
-		if err != nil {
-			return nil, err
+		var empty selection
+		if options.save != "" && len(selected) == 0 {
+			if empty, err = emptyPartitions(ctx, c, client); err != nil {
+				return nil, err
+			}
 		}
 		wanted, err := seekPositions(ctx, client.Kafka, c.Args[0], selected, target, skips)
 		if err == nil && len(empty) > 0 {
 			// With an offset, the group skips none of the records that they get later.
-			earliest := seekTarget{kind: toLogBoundary, timestamp: remote.LogStart}
+			earliest := seekTarget{kind: toLogBoundary, timestamp: remote.LogStart, onlyForward: target.onlyForward}
 			var starts []offsets.Position
 			starts, err = seekPositions(ctx, client.Kafka, c.Args[0], empty, earliest, skips)
 			wanted = append(wanted, starts...)
@@ -69,7 +73,7 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 		}
 		return wanted, err
 	}
-	return resetGroup(c, c.Args[0], fromSeek, result, positions)
+	return resetGroup(c, c.Args[0], options, result, positions)
 }
 
 // seekPositions returns the target's position in each selected partition. An empty selection means --all-topics.
@@ -99,7 +103,9 @@ func seekPositions(
 	}
 	for _, partition := range partitions {
 		offset, err := offsetOf(partition.Topic, partition.Partition)
-		p := offsets.Position{Group: id, Topic: partition.Topic, Partition: partition.Partition, Offset: offset}
+		p := offsets.Position{
+			Group: id, Topic: partition.Topic, Partition: partition.Partition, Offset: offset, OnlyForward: target.onlyForward,
+		}
 		if err != nil {
 			skips.AddPartition(p, "%v", err)
 			continue
@@ -177,6 +183,8 @@ type seekTarget struct {
 	timestamp int64
 	// at is the time of toTime, for messages.
 	at time.Time
+	// onlyForward is set if the target is meant to skip records, and so never moves a consumer back.
+	onlyForward bool
 }
 
 type targetKind int
@@ -194,7 +202,7 @@ func parseTarget(text string, now time.Time) (seekTarget, error) {
 	case "earliest":
 		return seekTarget{kind: toLogBoundary, timestamp: remote.LogStart}, nil
 	case "latest":
-		return seekTarget{kind: toLogBoundary, timestamp: remote.LogEnd}, nil
+		return seekTarget{kind: toLogBoundary, timestamp: remote.LogEnd, onlyForward: true}, nil
 	}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return numericTarget(text, n), nil
@@ -211,7 +219,10 @@ func parseTarget(text string, now time.Time) (seekTarget, error) {
 
 // numericTarget returns the target for the number n, which the user has written as text. A sign makes it a distance.
 func numericTarget(text string, n int64) seekTarget {
-	if strings.HasPrefix(text, "+") || strings.HasPrefix(text, "-") {
+	switch text[0] {
+	case '+':
+		return seekTarget{kind: byDistance, offset: n, onlyForward: true}
+	case '-':
 		return seekTarget{kind: byDistance, offset: n}
 	}
 	return seekTarget{kind: toOffset, offset: n}

@@ -35,14 +35,15 @@ func groupsUndo(c *subcommand.Invocation, result *resetResult) error {
 	if err != nil {
 		return err
 	}
-	if err := checkLiveFlags(c); err != nil {
+	options, err := parseResetOptions(c, offsets.FromHistory)
+	if err != nil {
 		return err
 	}
 
 	positions := func(ctx context.Context, client *sidecars.Client, skips *offsets.Skipped) ([]offsets.Position, error) {
 		return undoPositions(ctx, c, client, &q, then, skips)
 	}
-	return resetGroup(c, q.group, fromHistory, result, positions)
+	return resetGroup(c, q.group, options, result, positions)
 }
 
 // undoPositions returns a group's positions as of a time, and prints where they come from. It fails if there are none.

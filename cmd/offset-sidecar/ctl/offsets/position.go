@@ -1,6 +1,7 @@
 package offsets
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -18,13 +19,15 @@ type Position struct {
 	Partition int32
 	Offset    int64
 	Metadata  string
+	// OnlyForward keeps a live seek from moving back a consumer that gets past Offset before that is written.
+	OnlyForward bool
 
 	// FileLine is the FILE:LINE that the position was read from, if any.
 	FileLine string
 	// TopicID is the id that the topic had at the time of the commit. If it is nil, any id matches.
 	TopicID []byte
-	// UnavailableErr is why the offset could not be checked against the log. It forbids changing to this position.
-	UnavailableErr error
+	// unavailableErr is why the offset could not be checked against the log. It forbids changing to this position.
+	unavailableErr error
 }
 
 // PositionsOf returns committed offsets as positions of the group id, in order.
@@ -95,4 +98,12 @@ func NewPositions(changes []Change) (all []Position) {
 		all = append(all, c.Position)
 	}
 	return all
+}
+
+// Text formats an offset for a table, with "-" for a negative one.
+func Text(offset int64) string {
+	if offset < 0 {
+		return "-"
+	}
+	return fmt.Sprint(offset)
 }

@@ -30,6 +30,9 @@ type SkipReason struct {
 	// Whether the change was made after all, but only in the sidecars: Kafka has not confirmed it.
 	IsUnmirrored bool `json:"unconfirmed,omitempty"`
 
+	// Cause is the error for which a whole group was skipped, or nil.
+	Cause error `json:"-"`
+
 	// places names the partitions in the text.
 	places []string
 }
@@ -45,7 +48,7 @@ func (s *Skipped) Add(what string, why error) {
 
 // AddGroup records a skipped group.
 func (s *Skipped) AddGroup(id string, why error) {
-	*s = append(*s, SkipReason{What: phrase.Group(id), Group: id, Why: why.Error()})
+	*s = append(*s, SkipReason{What: phrase.Group(id), Group: id, Why: why.Error(), Cause: why})
 }
 
 // AddUnmirrored records a group whose change the upstream cluster has not confirmed.

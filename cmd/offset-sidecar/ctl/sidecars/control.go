@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -139,4 +140,26 @@ func (r groupResponse) refuses(cmd *group.Command) bool {
 
 func (c *Client) wrapErr(id string, err error) error {
 	return c.Kafka.WrapErr("group "+phrase.Group(id), err)
+}
+
+// maxStalledBytes limits the member ids in a command, so that the sidecars do not refuse it as too large.
+const maxStalledBytes = 32 << 10
+
+// AddStalled names the group's stalled members in a command, and returns them. The command replaces an unfinished one,
+// so it also names the members that were named there.
+func AddStalled(cmd *group.Command, d *group.Description) (names []group.MemberName) {
+	stalled := d.Stalled
+	if earlier := d.Control.Removal; earlier != nil {
+		stalled = slices.Concat(stalled, earlier.Stalled)
+	}
+
+	size := 0
+	for _, m := range d.Members {
+		if slices.Contains(stalled, m.ID) && size+len(m.ID) <= maxStalledBytes {
+			size += len(m.ID)
+			names = append(names, m.MemberName)
+			cmd.Stalled = append(cmd.Stalled, m.ID)
+		}
+	}
+	return names
 }

@@ -1,4 +1,4 @@
-package groups
+package offsets
 
 import (
 	"cmp"
@@ -8,47 +8,45 @@ import (
 	"slices"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 )
 
-// copyWait is how long a command waits for Kafka's copy of a change. It covers the 3 s that a new claim takes.
-const copyWait = 8 * time.Second
+// CopyWait is how long a command waits for Kafka's copy of a change. It covers the 3 s that a new claim takes.
+const CopyWait = 8 * time.Second
 
 var errUnconfirmed = errors.New("the upstream cluster has not confirmed it yet")
 
-// awaitMirrored waits until the upstream cluster has the changed offsets of mirrored groups, or adds the groups to
-// skips. A recovery can lose what only the sidecars have, and a lost rewind skips records.
-func awaitMirrored(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, changed []offsets.Position, skips *offsets.Skipped,
-) {
-	groups := offsets.ByGroup(changed)
-	progress := c.Progress("groups mirrored")
-	deadline := time.Now().Add(copyWait)
+// AwaitMirrored waits until the upstream cluster has the changed offsets of mirrored groups, and returns the groups for
+// which it has not. A recovery can lose what only the sidecars have, and a lost rewind skips records.
+func (plan *Plan) AwaitMirrored(ctx context.Context, changed []Position) (skips Skipped) {
+	groups := ByGroup(changed)
+	progress := plan.options.progress("groups mirrored")
+	deadline := time.Now().Add(CopyWait)
 
 	for i, id := range slices.Sorted(maps.Keys(groups)) {
-		err := awaitGroupMirrored(ctx, client, deadline, groups[id])
+		err := awaitGroupMirrored(ctx, plan.client, deadline, groups[id])
 		switch {
 		case errors.Is(err, sidecars.ErrNotServed):
 			// The offsets were committed to Kafka itself.
-			return
+			return skips
 		case err != nil:
 			skips.AddUnmirrored(id, err)
 		default:
 			// Only progress extends the wait, so that an outage delays the command once, not once for each group.
-			deadline = time.Now().Add(copyWait)
+			deadline = time.Now().Add(CopyWait)
 		}
 		progress(i+1, len(groups))
 	}
+	return skips
 }
 
-// awaitGroupMirrored is awaitMirrored for the positions of one group. It returns sidecars.ErrNotServed at a broker,
+// awaitGroupMirrored is AwaitMirrored for the positions of one group. It returns sidecars.ErrNotServed at a broker,
 // and otherwise why they are not confirmed.
-func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline time.Time, changed []offsets.Position) error {
+func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline time.Time, changed []Position) error {
 	// Even after the deadline, every group is asked once.
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), time.Second))
 	defer cancel()
@@ -58,14 +56,14 @@ func awaitGroupMirrored(ctx context.Context, client *sidecars.Client, deadline t
 		if !errors.Is(err, errUnconfirmed) {
 			return err
 		}
-		if time.Now().After(deadline) || !nextPoll(ctx) {
+		if time.Now().After(deadline) || !sleep.For(ctx, pollInterval) {
 			return errUnconfirmed
 		}
 	}
 }
 
 // checkMirrored is one poll of awaitGroupMirrored. It returns errUnconfirmed if another one may succeed.
-func checkMirrored(ctx context.Context, client *sidecars.Client, changed []offsets.Position) error {
+func checkMirrored(ctx context.Context, client *sidecars.Client, changed []Position) error {
 	state, err := client.State(ctx, changed[0].Group)
 	switch {
 	case errors.Is(err, sidecars.ErrOutdated):
@@ -86,7 +84,7 @@ func checkMirrored(ctx context.Context, client *sidecars.Client, changed []offse
 }
 
 // checkStillCommitted returns an error unless the positions of one group are its committed offsets.
-func checkStillCommitted(ctx context.Context, k *remote.Kafka, changed []offsets.Position) error {
+func checkStillCommitted(ctx context.Context, k *remote.Kafka, changed []Position) error {
 	committed, err := k.CommittedOffsets(ctx, changed[0].Group)
 	for _, p := range changed {
 		if !p.Matches(committed) {
@@ -98,7 +96,7 @@ func checkStillCommitted(ctx context.Context, k *remote.Kafka, changed []offsets
 
 // areMirrored reports whether the changes have reached the upstream cluster, given the offsets that still differ there.
 // A running consumer keeps its offset ahead of the copy, so any copy between the target and that offset will do.
-func areMirrored(changed []offsets.Position, unmirrored []group.UnmirroredOffset) bool {
+func areMirrored(changed []Position, unmirrored []group.UnmirroredOffset) bool {
 	targets := map[group.Partition]int64{}
 	for _, p := range changed {
 		targets[p.TopicPartition()] = p.Offset
@@ -120,17 +118,17 @@ func areMirrored(changed []offsets.Position, unmirrored []group.UnmirroredOffset
 	return true
 }
 
-// awaitDeletionMirrored waits until the upstream cluster no longer has the offsets of a deleted group, if it is mirrored.
+// AwaitDeletionMirrored waits until the upstream cluster no longer has the offsets of a deleted group, if it is mirrored.
 // Otherwise new sidecars would import them again.
-func awaitDeletionMirrored(ctx context.Context, client *sidecars.Client, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, copyWait)
+func AwaitDeletionMirrored(ctx context.Context, client *sidecars.Client, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, CopyWait)
 	defer cancel()
 
 	if server, err := client.Identify(ctx, id); err == nil && (server.Kind == sidecars.Broker || server.IsUnmirrored()) {
 		return nil
 	}
 	for !isDeletedUpstream(ctx, client, id) {
-		if !nextPoll(ctx) {
+		if !sleep.For(ctx, pollInterval) {
 			return errUnconfirmed
 		}
 	}

@@ -1,14 +1,12 @@
-package groups
+package offsets
 
 import (
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -17,16 +15,13 @@ import (
 // A consumer whose offset is out of range falls back to auto.offset.reset, which by default skips to the end of the
 // log. So every position is checked against its log before it is committed.
 
-// maxClampNotices is how many raised offsets a command lists one by one.
-const maxClampNotices = 20
-
-// dropInvalid removes the positions that are in missing partitions, in recreated topics or past the end of the log, and
+// DropInvalid removes the positions that are in missing partitions, in recreated topics or past the end of the log, and
 // adds them to skips. If an imported position is past the end, it removes the whole topic, because the offsets may come
 // from a different topic with the same name.
-func dropInvalid(
-	ctx context.Context, k *remote.Kafka, all []offsets.Position, from origin, skips *offsets.Skipped,
-) (valid []offsets.Position, err error) {
-	topics, err := k.DescribeTopics(ctx, offsets.TopicsOf(all))
+func DropInvalid(
+	ctx context.Context, k *remote.Kafka, all []Position, from Origin, skips *Skipped,
+) (valid []Position, err error) {
+	topics, err := k.DescribeTopics(ctx, TopicsOf(all))
 	if err != nil {
 		return nil, err
 	}
@@ -36,9 +31,9 @@ func dropInvalid(
 	}
 
 	whyPastEnd := ends.whyPastEnd
-	if from == fromImport {
+	if from == FromImport {
 		reasons := ends.mismatchedTopics(all)
-		whyPastEnd = func(p offsets.Position) string { return reasons[p.Topic] }
+		whyPastEnd = func(p Position) string { return reasons[p.Topic] }
 	}
 	suggestions := suggestTopicsForFile(ctx, k, all, topics)
 
@@ -69,7 +64,7 @@ func dropInvalid(
 
 // suggestTopicsForFile returns a hint for each missing topic that a file names: a similar name, and any renamed copy.
 func suggestTopicsForFile(
-	ctx context.Context, k *remote.Kafka, all []offsets.Position, topics kadm.TopicDetails,
+	ctx context.Context, k *remote.Kafka, all []Position, topics kadm.TopicDetails,
 ) map[string]string {
 	suggestions := map[string]string{}
 	for _, p := range all {
@@ -80,7 +75,7 @@ func suggestTopicsForFile(
 
 		existing := k.UserTopics(ctx)
 		suggestions[p.Topic] = phrase.DidYouMean(p.Topic, existing.Names())
-		if hint := renamedCopyHint(p.Topic, existing); hint != "" {
+		if hint := RenamedCopyHint(p.Topic, existing); hint != "" {
 			suggestions[p.Topic] = "; " + hint + suggestions[p.Topic]
 		}
 	}
@@ -109,7 +104,7 @@ func listLogEnds(ctx context.Context, k *remote.Kafka, topics kadm.TopicDetails)
 }
 
 // exceededBy returns the end of p's log, and whether p is known to be past it. A leaderless partition has no known end.
-func (e logEnds) exceededBy(p offsets.Position) (end int64, isPast bool) {
+func (e logEnds) exceededBy(p Position) (end int64, isPast bool) {
 	if e.lookup == nil {
 		return 0, false
 	}
@@ -118,7 +113,7 @@ func (e logEnds) exceededBy(p offsets.Position) (end int64, isPast bool) {
 }
 
 // whyPastEnd returns the reason to refuse a position that is past the end of its log, and "" for any other.
-func (e logEnds) whyPastEnd(p offsets.Position) string {
+func (e logEnds) whyPastEnd(p Position) string {
 	end, isPast := e.exceededBy(p)
 	if !isPast {
 		return ""
@@ -128,7 +123,7 @@ func (e logEnds) whyPastEnd(p offsets.Position) string {
 }
 
 // mismatchedTopics returns the reason to refuse each topic in which an imported position is past the end.
-func (e logEnds) mismatchedTopics(imported []offsets.Position) map[string]string {
+func (e logEnds) mismatchedTopics(imported []Position) map[string]string {
 	reasons := map[string]string{}
 	for _, p := range imported {
 		end, isPast := e.exceededBy(p)
@@ -148,53 +143,39 @@ func (e logEnds) mismatchedTopics(imported []offsets.Position) map[string]string
 	return reasons
 }
 
-// clampToLogStart raises offsets below the log start offset to it, and prints notices. An out-of-range offset could
-// make a consumer skip to the end. If the log start offset is unknown, a position from --to is marked unavailable, and
-// a cloned or imported one is left unchanged.
-func clampToLogStart(ctx context.Context, k *remote.Kafka, all []offsets.Position, from origin, notices io.Writer) error {
+// raiseToLogStart raises offsets below the log start offset to it, because an out-of-range offset could make a consumer
+// skip to the end. If the log start offset is unknown, a cloned or imported position is left unchanged, and any other
+// is marked unavailable.
+func raiseToLogStart(ctx context.Context, k *remote.Kafka, all []Position, from Origin) (raised []Raised, err error) {
 	if len(all) == 0 {
-		return nil
+		return nil, nil
 	}
-	startOf, err := k.ListOffsets(ctx, remote.LogStart, offsets.TopicsOf(all)...)
+	startOf, err := k.ListOffsets(ctx, remote.LogStart, TopicsOf(all)...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	raised := 0
 	for i := range all {
 		p := &all[i]
 		start, err := startOf(p.Topic, p.Partition)
-		if err != nil {
-			if !from.isCopy() {
-				p.UnavailableErr = err
-			}
-			continue
+		switch {
+		case err != nil && !from.isCopy():
+			p.unavailableErr = err
+		case err == nil && p.Offset < start:
+			wanted := p.Offset
+			p.Offset = start
+			raised = append(raised, Raised{Position: *p, Wanted: wanted})
 		}
-		if p.Offset >= start {
-			continue
-		}
-
-		raised++
-		if raised <= maxClampNotices {
-			phrase.Fprintf(notices, "%s: offset %d is before the start of the log; using %d\n",
-				phrase.Partition(p.Topic, p.Partition), p.Offset, start)
-		}
-		p.Offset = start
 	}
-
-	if raised > maxClampNotices {
-		phrase.Fprintf(notices, "using the start of the log for %s\n",
-			phrase.Quantity(raised-maxClampNotices, "more offset"))
-	}
-	return nil
+	return raised, nil
 }
 
-// dropMissingPartitions removes the positions in partitions that are known not to exist. It reports each partition
+// DropMissingPartitions removes the positions in partitions that are known not to exist. It reports each partition
 // once, however many groups have offsets in it.
-func dropMissingPartitions(
-	ctx context.Context, k *remote.Kafka, all []offsets.Position, skips *offsets.Skipped,
-) (kept []offsets.Position, err error) {
-	topics, err := k.DescribeTopics(ctx, offsets.TopicsOf(all))
+func DropMissingPartitions(
+	ctx context.Context, k *remote.Kafka, all []Position, skips *Skipped,
+) (kept []Position, err error) {
+	topics, err := k.DescribeTopics(ctx, TopicsOf(all))
 	if err != nil {
 		return nil, err
 	}
@@ -215,4 +196,24 @@ func dropMissingPartitions(
 		skips.Add(strings.Join(names, ", "), fmt.Errorf("no such partition at %s", k.Label))
 	}
 	return kept, nil
+}
+
+// RenamedCopyHint says what to do if one of candidates has the name of a copy of topic. Otherwise it returns "".
+func RenamedCopyHint(topic string, candidates kadm.TopicDetails) string {
+	copies := slices.DeleteFunc(candidates.Names(), func(name string) bool { return !strings.HasSuffix(name, "."+topic) })
+	if len(copies) == 0 {
+		return ""
+	}
+
+	// Several copies may come from several clusters, and only the user knows which is which.
+	subject, copied := phrase.Escape(copies[0]), phrase.Escape(copies[0])
+	if len(copies) > 1 {
+		subject, copied = "one of "+phrase.ShortList(copies, " and "), "COPY"
+	}
+	return fmt.Sprintf("%s may be its copy, because MirrorMaker 2 and MSK Replicator rename topics by default. "+
+		"Copy it under its own name (MirrorMaker 2: "+
+		"replication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy; "+
+		"MSK Replicator: identical topic names), and import again. Or subscribe the consumers to the copy, and run "+
+		"'groups seek GROUP --topic %s --to TIME' with a time before the oldest record that they have not read",
+		subject, copied)
 }

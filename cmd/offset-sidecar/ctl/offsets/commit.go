@@ -1,4 +1,4 @@
-package groups
+package offsets
 
 import (
 	"cmp"
@@ -8,9 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -22,19 +20,17 @@ const (
 	maxCommitMetadataBytes = 256 << 10
 )
 
-// commit applies the changes group by group, and returns those that took effect. wanted has all the positions that the
-// groups should have afterward, changed or not.
-func commit(
-	ctx context.Context, k *remote.Kafka, changes []offsets.Change, wanted map[string][]offsets.Position, skips *offsets.Skipped,
-	progress func(done, of int),
-) (done []offsets.Change, err error) {
-	groups := map[string][]offsets.Change{}
+// commit applies the changes group by group, and returns those that took effect.
+func (plan *Plan) commit(ctx context.Context, changes []Change, skips *Skipped) (done []Change, err error) {
+	wanted := ByGroup(plan.toCommit)
+	groups := map[string][]Change{}
 	for _, c := range changes {
 		groups[c.Group] = append(groups[c.Group], c)
 	}
 
-	err = offsets.EachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
-		verified, err := commitAndVerify(ctx, k, name, groups[name], wanted[name], skips)
+	progress := plan.options.progress("groups committed")
+	err = EachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
+		verified, err := commitAndVerify(ctx, plan.client.Kafka, name, groups[name], wanted[name], skips)
 		done = append(done, verified...)
 		return err
 	})
@@ -44,10 +40,10 @@ func commit(
 // commitAndVerify commits the changes of one group, reads its offsets back, and returns the changes that took effect.
 // It adds to skips each wanted position that was refused, or that another client has overwritten.
 func commitAndVerify(
-	ctx context.Context, k *remote.Kafka, id string, changes []offsets.Change, wanted []offsets.Position, skips *offsets.Skipped,
-) (done []offsets.Change, err error) {
+	ctx context.Context, k *remote.Kafka, id string, changes []Change, wanted []Position, skips *Skipped,
+) (done []Change, err error) {
 	refused := map[group.Partition]bool{}
-	commitErr := commitGroup(ctx, k, id, offsets.NewPositions(changes), func(p offsets.Position, why error) {
+	commitErr := commitGroup(ctx, k, id, NewPositions(changes), func(p Position, why error) {
 		refused[p.TopicPartition()] = true
 		skips.AddPartition(p, "%v", why)
 	})
@@ -67,10 +63,10 @@ func commitAndVerify(
 	}
 
 	for _, p := range wanted {
-		wasLeftOut := p.UnavailableErr != nil || refused[p.TopicPartition()]
+		wasLeftOut := p.unavailableErr != nil || refused[p.TopicPartition()]
 		if !wasLeftOut && !p.Matches(committed) {
 			skips.AddPartition(p, "committed %d but read back %s: another client is committing to this group",
-				p.Offset, offsetText(offsets.In(committed, p.Topic, p.Partition)))
+				p.Offset, Text(In(committed, p.Topic, p.Partition)))
 		}
 	}
 	return done, nil
@@ -79,16 +75,14 @@ func commitAndVerify(
 // recommit commits positions that are already correct, as kafka-consumer-groups does. That discards any commit that a
 // live seek has deferred, which would overwrite them later. It adds failures to skips, and returns an error if ctx is
 // done.
-func recommit(
-	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, correct []offsets.Position, skips *offsets.Skipped,
-) error {
+func (plan *Plan) recommit(ctx context.Context, skips *Skipped) error {
 	const problem = "cannot commit the unchanged offsets again"
-	refuse := func(p offsets.Position, why error) { skips.AddPartition(p, "%s: %v", problem, why) }
+	refuse := func(p Position, why error) { skips.AddPartition(p, "%s: %v", problem, why) }
 
-	groups := offsets.ByGroup(correct)
-	progress := c.Progress("unchanged groups committed")
-	return offsets.EachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
-		if err := commitGroup(ctx, k, name, groups[name], refuse); err != nil {
+	groups := ByGroup(plan.recommits)
+	progress := plan.options.progress("unchanged groups committed")
+	return EachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
+		if err := commitGroup(ctx, plan.client.Kafka, name, groups[name], refuse); err != nil {
 			return fmt.Errorf("%s: %w", problem, err)
 		}
 		return nil
@@ -96,7 +90,7 @@ func recommit(
 }
 
 // commitGroup commits the positions of one group in batches, until a batch fails as a whole.
-func commitGroup(ctx context.Context, k *remote.Kafka, id string, all []offsets.Position, refuse func(offsets.Position, error)) error {
+func commitGroup(ctx context.Context, k *remote.Kafka, id string, all []Position, refuse func(Position, error)) error {
 	for len(all) > 0 {
 		batch := firstBatch(all)
 		if err := commitBatch(ctx, k, id, batch, refuse); err != nil {
@@ -108,7 +102,7 @@ func commitGroup(ctx context.Context, k *remote.Kafka, id string, all []offsets.
 }
 
 // firstBatch returns the positions for one request. It includes the one that reaches a limit, so it is never empty.
-func firstBatch(all []offsets.Position) []offsets.Position {
+func firstBatch(all []Position) []Position {
 	metadataBytes := 0
 	for i, p := range all {
 		if i == maxCommitPartitions || metadataBytes >= maxCommitMetadataBytes {
@@ -122,7 +116,7 @@ func firstBatch(all []offsets.Position) []offsets.Position {
 // commitBatch sends one OffsetCommit request. It returns an error if the request fails as a whole, and otherwise calls
 // refuse for each partition that is rejected.
 func commitBatch(
-	ctx context.Context, k *remote.Kafka, id string, batch []offsets.Position, refuse func(offsets.Position, error),
+	ctx context.Context, k *remote.Kafka, id string, batch []Position, refuse func(Position, error),
 ) error {
 	offsets := kadm.Offsets{}
 	for _, p := range batch {
