@@ -32,9 +32,8 @@
 //
 // An import from another cluster first compares the records at its offsets (importcheck.go).
 //
-// An undo (undoplan.go) takes each offset from the sidecars' history or from Kafka's (undomerge.go), and refuses a time
-// that neither covers (undogaps.go). It writes no offset that could skip records (undodoubts.go), and says where its
-// offsets come from (undooutput.go).
+// An undo reads the sidecars' history and Kafka's (undoplan.go), from which package timeline chooses the offsets. It says
+// where they come from (undooutput.go), and fails in the partitions that it cannot restore (undodoubts.go).
 //
 // # Changing a running group
 //

@@ -50,3 +50,15 @@ func TestKafkaSuppliesThinnedCommits(t *testing.T) {
 		}
 	}
 }
+
+// commits lists partition, offset and Unix time, newest first.
+type commits [][3]int64
+
+func historyOf(all commits) *lag.CommitHistory {
+	history := &lag.CommitHistory{Now: time.Unix(200, 0)}
+	for _, c := range all {
+		commit := group.Commit{Topic: "t", Partition: int32(c[0]), Offset: c[1], At: time.Unix(c[2], 0)}
+		history.Commits = append(history.Commits, commit)
+	}
+	return history
+}

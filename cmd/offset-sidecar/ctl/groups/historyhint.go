@@ -93,8 +93,6 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 		return nil
 	}
 
-	plan.markDoubts()
-
 	var ignored offsets.Skipped
 	wanted, _ := plan.positions(&q, &ignored)
 	wanted, err = offsets.DropInvalid(ctx, client.Kafka, wanted, offsets.FromHistory, &ignored)
@@ -108,14 +106,15 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 
 	for _, w := range wanted {
 		start, err := logStart(w.Topic, w.Partition)
-		current, hasOffset := plan.current.Lookup(w.Topic, w.Partition)
+		current, hasOffset := plan.Current[w.TopicPartition()]
 
 		isOldOffset := w.Offset == oldOffsets[w.TopicPartition()]
 		isReadable := err == nil && w.Offset >= start
-		goesBack := !hasOffset || w.Offset < current.At
+		goesBack := !hasOffset || w.Offset < current
 
 		// Without a topic id, deleted offsets are the only sign that their topic was deleted.
-		mayBeRecreated := w.TopicID == nil && (!hasOffset || plan.kafka.Deleted[w.Topic])
+		wasDeleted := !hasOffset || (plan.Kafka != nil && plan.Kafka.Deleted[w.Topic])
+		mayBeRecreated := w.TopicID == nil && wasDeleted
 		if isOldOffset && isReadable && goesBack && !mayBeRecreated {
 			safe.add(w.Topic, w.Partition)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -200,8 +201,8 @@ func isOutOfOrder(copied group.Commit, local []group.Commit) bool {
 	// The commits before this index are newer.
 	i, _ := slices.BinarySearchFunc(local, copied.At, func(c group.Commit, at time.Time) int { return at.Compare(c.At) })
 
-	isLate := i < len(local) && local[i].Offset > copied.Offset && withinCopyDelay(local[i].At, copied.At)
-	isEarly := i > 0 && local[i-1].Offset < copied.Offset && withinCopyDelay(local[i-1].At, copied.At)
+	isLate := i < len(local) && local[i].Offset > copied.Offset && timeline.WithinCopyDelay(local[i].At, copied.At)
+	isEarly := i > 0 && local[i-1].Offset < copied.Offset && timeline.WithinCopyDelay(local[i-1].At, copied.At)
 	return isLate || isEarly
 }
 
@@ -214,7 +215,7 @@ func addMissingCommits(local, kafka *lag.CommitHistory) {
 	}
 
 	for _, c := range kafka.Commits {
-		isOriginal := func(at time.Time) bool { return withinCopyDelay(at, c.At) }
+		isOriginal := func(at time.Time) bool { return timeline.WithinCopyDelay(at, c.At) }
 		if !slices.ContainsFunc(known[historyPosition{c.TopicPartition(), c.Offset}], isOriginal) {
 			local.Commits = append(local.Commits, c)
 		}

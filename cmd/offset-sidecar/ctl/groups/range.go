@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -35,32 +36,25 @@ func rangeCommand(p *subcommand.Program) *cli.Command {
 	return cmd
 }
 
-// window is the period of 'groups range'. It includes both ends.
-type window struct{ from, to time.Time }
-
-func (w window) String() string {
-	return "between " + phrase.TimeArg(w.from) + " and " + phrase.TimeArg(w.to)
-}
-
-func parseWindow(c *subcommand.Invocation, now time.Time) (w window, err error) {
+func parseWindow(c *subcommand.Invocation, now time.Time) (w timeline.Window, err error) {
 	if c.String("from") == "" {
 		return w, c.UsageError("--from TIME is missing")
 	}
-	w.from, err = phrase.ParseTime(c.String("from"), now)
+	w.From, err = phrase.ParseTime(c.String("from"), now)
 	if err != nil {
 		return w, exit.UsageError(fmt.Errorf("--from: %w", err))
 	}
 
-	w.to = now
+	w.To = now
 	if c.IsSet("to") && c.String("to") != "now" {
-		w.to, err = phrase.ParseTime(c.String("to"), now)
+		w.To, err = phrase.ParseTime(c.String("to"), now)
 		if err != nil {
 			return w, exit.UsageError(fmt.Errorf("--to: %w", err))
 		}
 	}
-	if !w.from.Before(w.to) {
+	if !w.From.Before(w.To) {
 		return w, exit.UsageError(fmt.Errorf("--from (%s) must be before --to (%s); without --to, the window ends now",
-			phrase.TimeArg(w.from), phrase.TimeArg(w.to)))
+			phrase.TimeArg(w.From), phrase.TimeArg(w.To)))
 	}
 	return w, nil
 }
@@ -68,7 +62,7 @@ func parseWindow(c *subcommand.Invocation, now time.Time) (w window, err error) 
 // rangeQuery is one run of 'groups range'.
 type rangeQuery struct {
 	historyQuery
-	window
+	timeline.Window
 	invocation *subcommand.Invocation
 	client     *sidecars.Client
 }
@@ -116,7 +110,7 @@ func groupsRange(c *subcommand.Invocation) error {
 	}
 	defer done()
 
-	q := &rangeQuery{historyQuery: selected, window: period, invocation: c, client: client}
+	q := &rangeQuery{historyQuery: selected, Window: period, invocation: c, client: client}
 	find, verb := q.findWritten, "written"
 	if c.Bool("processed") {
 		find, verb = q.findProcessed, "processed"
@@ -125,7 +119,7 @@ func groupsRange(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	return q.print(ctx, result, verb+" "+period.String())
+	return q.print(ctx, result, verb+" between "+phrase.TimeArg(period.From)+" and "+phrase.TimeArg(period.To))
 }
 
 // print writes the file to stdout, and everything else to stderr.
@@ -153,7 +147,7 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 			"had not committed them. That is right for a consumer that was behind. But one that processes records in "+
 			"parallel, as a worker pool does, commits only up to its oldest unfinished record, and may have processed "+
 			"them. For such a consumer, use --written, or a later --to.\n",
-			describeRanges(result.uncommitted), phrase.TimeArg(q.to))
+			describeRanges(result.uncommitted), phrase.TimeArg(q.To))
 	}
 	if file.Ranges.Count() == 0 {
 		phrase.Fprintf(c.Stderr, "The file has no ranges: Kafka has no records that were %s.\n", note)
@@ -176,7 +170,7 @@ func (q *rangeQuery) positionOf(p group.Partition) offsets.Position {
 // eachLog calls find with each selected partition of the topics, and adds its range or its error to result.
 func (q *rangeQuery) eachLog(
 	ctx context.Context, topics kadm.TopicDetails, result *rangeResult,
-	find func(*windowLog) (start, stop int64, err error),
+	find func(*timeline.Log) (timeline.Range, error),
 ) error {
 	var partitions []group.Partition
 	var names []string
@@ -206,16 +200,55 @@ func (q *rangeQuery) eachLog(
 	progress := q.invocation.Progress("partitions searched")
 	for i, p := range partitions {
 		progress(i, len(partitions))
-		r := rangefile.Range{Topic: p.Topic, TopicID: rangefile.TopicID(topics[p.Topic].ID), Partition: p.Index}
+		id := rangefile.TopicID(topics[p.Topic].ID)
+		var found timeline.Range
 		log, err := logOf(p)
 		if err == nil {
-			r.Start, r.Stop, err = find(log)
+			if !id.IsZero() {
+				log.TopicID = id[:]
+			}
+			found, err = find(log)
 		}
 		if err != nil {
 			result.unknown.AddPartition(q.positionOf(p), "%v", err)
 			continue
 		}
-		result.ranges = append(result.ranges, r)
+		result.ranges = append(result.ranges,
+			rangefile.Range{Topic: p.Topic, TopicID: id, Partition: p.Index, Start: found.Start, Stop: found.Stop})
+		q.addRemarks(result, p, &found)
 	}
 	return nil
+}
+
+// addRemarks puts into words what limits the accuracy of a partition's range.
+func (q *rangeQuery) addRemarks(result *rangeResult, p group.Partition, r *timeline.Range) {
+	at := q.positionOf(p)
+	if r.MayBeCut {
+		result.warnings.AddPartition(at, "Kafka has deleted all records before the window, and possibly some in it")
+	}
+	if r.LackedOffset {
+		result.warnings.AddPartition(at, "the group had no offset during some of the window, "+
+			"so the range starts with the oldest record")
+	}
+	if r.SearchErr != nil {
+		result.warnings.AddPartition(at, "the range extends to the end of the log, "+
+			"because the window's end was not found: %v", r.SearchErr)
+	}
+	if r.StartsEarly {
+		result.warnings.AddPartition(at, "the range starts too early, at offset %d: "+
+			"that record's timestamp is ahead of those that follow it, so most of them are older than the window", r.Start)
+	}
+	if r.LacksLaterCommit {
+		result.warnings.AddPartition(at, "no later commit shows how far the group had read, "+
+			"so the range has all that was written by %s", phrase.TimeArg(q.To))
+	}
+
+	if !r.Deleted.IsEmpty() {
+		result.lost.AddPartition(at, "Kafka has deleted offsets %d to %d", r.Deleted.Start, r.Deleted.Stop-1)
+	}
+	if !r.Uncommitted.IsEmpty() {
+		result.uncommitted = append(result.uncommitted,
+			rangefile.Range{Topic: p.Topic, Partition: p.Index, Start: r.Uncommitted.Start, Stop: r.Uncommitted.Stop})
+	}
+	result.awaitsCommit = result.awaitsCommit || r.AwaitsCommit
 }

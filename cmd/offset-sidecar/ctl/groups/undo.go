@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -56,31 +57,34 @@ func undoPositions(
 	}
 
 	// With --topic, an empty plan may only mean that the group has not used that topic.
-	isUnknownGroup := plan.local == nil && len(plan.offsets) == 0 && len(q.topics) == 0
+	isUnknownGroup := plan.Sidecars == nil && len(plan.Offsets) == 0 && len(q.topics) == 0
 	if isUnknownGroup {
 		return nil, noKafkaHistoryError(ctx, client.Kafka, q.group)
 	}
-	if plan.local != nil {
-		warnIfTruncated(c, plan.local)
+	if plan.Sidecars != nil {
+		warnIfTruncated(c, plan.Sidecars)
 	}
-	if plan.local != nil && len(q.topics) == 0 {
-		dropRetiredTopics(ctx, client.Kafka, plan)
-	}
-
-	plan.markDoubts()
 
 	// By naming this source, the user accepts the risk of its gaps.
 	if q.source == sourceSidecars {
-		plan.ignoreGaps(c)
+		plan.Plan = timeline.PlanUndo(plan.Histories, timeline.UndoOptions{Time: then, IgnoreGaps: true})
 	}
-	hasGaps := len(plan.partitionsIn(inGap)) > 0
+	if plan.Sidecars != nil && len(q.topics) == 0 {
+		dropRetiredTopics(ctx, client.Kafka, plan)
+	}
+
+	if gaps := plan.Partitions(timeline.BeforeGap); len(gaps) > 0 {
+		c.Warnf("the sidecars' history does not cover that time in %s. "+
+			"If the group had been rewound in Kafka, this plan can skip records.\n\n", listPartitions(gaps))
+	}
+	hasGaps := len(plan.Partitions(timeline.InGap)) > 0
 	if hasGaps {
 		plan.explainGaps(c)
 	}
 
 	wanted, unknown := plan.positions(q, skips)
 	plan.reportUnrestored(c, q.group, skips)
-	if len(wanted) == 0 && len(plan.partitionsIn(inGap, inDeletedTopic)) > 0 {
+	if len(wanted) == 0 && len(plan.Partitions(timeline.InGap, timeline.InDeletedTopic)) > 0 {
 		return nil, skips.TotalFailure()
 	}
 	if len(wanted) == 0 {
@@ -94,18 +98,18 @@ func undoPositions(
 // dropRetiredTopics removes from a plan the topics that ACLs hide, and that have had no commit since its time.
 func dropRetiredTopics(ctx context.Context, k *remote.Kafka, plan *undoPlan) {
 	isUnchanged := map[string]bool{}
-	for _, c := range plan.local.Commits {
+	for _, c := range plan.Sidecars.Commits {
 		isUnchanged[c.Topic] = true
 	}
-	for _, c := range plan.local.Commits {
-		if c.At.After(plan.then) && c.Offset >= 0 {
+	for _, c := range plan.Sidecars.Commits {
+		if c.At.After(plan.Time) && c.Offset >= 0 {
 			delete(isUnchanged, c.Topic)
 		}
 	}
 
 	// After an error, the command reports those topics like any that it cannot restore.
 	topics, _ := k.DescribeTopics(ctx, slices.Collect(maps.Keys(isUnchanged)))
-	maps.DeleteFunc(plan.offsets, func(p group.Partition, _ pastOffset) bool {
+	maps.DeleteFunc(plan.Offsets, func(p group.Partition, _ timeline.PastOffset) bool {
 		return errors.Is(topics[p.Topic].Err, kerr.TopicAuthorizationFailed)
 	})
 }
@@ -113,17 +117,17 @@ func dropRetiredTopics(ctx context.Context, k *remote.Kafka, plan *undoPlan) {
 // positions returns the offsets to restore, and the names of the partitions without one. It adds to skips each
 // --topic that matches nothing.
 func (p *undoPlan) positions(q *historyQuery, skips *offsets.Skipped) (wanted []offsets.Position, unknown []string) {
-	partitions := slices.SortedFunc(maps.Keys(p.offsets), group.Partition.Compare)
+	partitions := slices.SortedFunc(maps.Keys(p.Offsets), group.Partition.Compare)
 	for _, at := range partitions {
-		past := p.offsets[at]
+		past := p.Offsets[at]
 		target := offsets.Position{
 			Group: q.group, Topic: at.Topic, Partition: at.Index,
 			Offset: past.Offset, Metadata: past.Metadata, TopicID: past.TopicID,
 		}
 		switch {
-		case past.isRestorable():
+		case past.IsRestorable():
 			wanted = append(wanted, target)
-		case past.isKnown() || past.isMissing():
+		case past.IsKnown() || past.IsMissing():
 			unknown = append(unknown, phrase.Partition(at.Topic, at.Index))
 		}
 	}

@@ -1,11 +1,12 @@
 package groups
 
 import (
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -13,42 +14,21 @@ import (
 
 // An undo writes no offset that could skip records, and fails in each partition that it leaves unchanged.
 
-// markDoubts keeps the plan from restoring the offsets that a history has, but that may not be the right ones.
-func (p *undoPlan) markDoubts() {
-	lacksKafka := p.kafkaErr != nil && !errors.Is(p.kafkaErr, errNotMirrored)
-	mayMissResets := lacksKafka && p.local.Upstream
-
-	for partition, past := range p.offsets {
-		// Kafka deletes a group's offsets along with their topic. With a topic id, dropInvalid knows better.
-		mayBeRecreated := past.state == inKafka && past.TopicID == nil && p.kafka.Deleted[partition.Topic]
-
-		switch {
-		case past.Offset <= 0:
-			// That skips nothing in any log.
-		case mayBeRecreated:
-			past.state = inDeletedTopic
-		case past.state == inSidecars && mayMissResets && !p.isTimeOf(past.Commit):
-			past.state = inGap
-		}
-		p.offsets[partition] = past
-	}
-}
-
 // reportUnrestored adds the partitions that the plan cannot restore to skips, each with a command that moves it anyway.
 func (p *undoPlan) reportUnrestored(c *subcommand.Invocation, id string, skips *offsets.Skipped) {
 	var inDeleted []offsets.Change
 	var withoutOffset selection
-	for _, at := range p.partitionsIn(unrecorded, compacted, inGap, inDeletedTopic, inSidecars, inKafka) {
-		past := p.offsets[at]
+	for _, at := range slices.SortedFunc(maps.Keys(p.Offsets), group.Partition.Compare) {
+		past := p.Offsets[at]
 		target := offsets.Position{Group: id, Topic: at.Topic, Partition: at.Index}
 
 		switch {
-		case past.isRestorable():
-		case past.state == inGap:
+		case past.IsRestorable():
+		case past.Reason == timeline.InGap:
 			skips.AddPartition(target, "no history covers that time")
-		case past.state == inDeletedTopic:
+		case past.Reason == timeline.InDeletedTopic:
 			inDeleted = append(inDeleted, offsets.Change{Position: target, OldOffset: past.Offset})
-		case past.isKnown() && offsets.In(p.current, at.Topic, at.Index) == offsets.None:
+		case past.IsKnown() && p.CurrentOffset(at) == offsets.None:
 			// It had no offset then, and has none now.
 		default:
 			withoutOffset.add(at.Topic, at.Index)
@@ -73,7 +53,7 @@ func (p *undoPlan) noOffsetError(c *subcommand.Invocation, id string, targets se
 	}
 
 	reason := "no offset is recorded for that time in " + listPartitions(partitions)
-	if slices.ContainsFunc(partitions, func(at group.Partition) bool { return p.offsets[at].state == compacted }) {
+	if len(p.Partitions(timeline.Compacted)) > 0 {
 		reason += "; compaction has removed the commit, if there was one"
 	}
 	return fmt.Errorf("%s. To read the whole log there, run:\n%s",

@@ -90,10 +90,9 @@ func undoRestores(
 		return false
 	}
 
-	plan.markDoubts()
 	for _, done := range changes {
-		past := plan.offsets[done.TopicPartition()]
-		if !past.isRestorable() || past.Offset != done.OldOffset {
+		past := plan.Offsets[done.TopicPartition()]
+		if !past.IsRestorable() || past.Offset != done.OldOffset {
 			return false
 		}
 	}

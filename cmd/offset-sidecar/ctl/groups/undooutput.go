@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -17,10 +18,10 @@ import (
 
 // print introduces the table of an undo. unknown names the partitions that it leaves unchanged.
 func (p *undoPlan) print(c *subcommand.Invocation, id string, unknown []string) {
-	if len(p.current) == 0 && p.lastDeletion.After(p.then) {
-		phrase.Fprintf(c.Stdout, "The group's offsets were deleted at %s.\n", phrase.TimeArg(p.lastDeletion.Local()))
+	if !p.hasOffsets && p.LastDeletion.After(p.Time) {
+		phrase.Fprintf(c.Stdout, "The group's offsets were deleted at %s.\n", phrase.TimeArg(p.LastDeletion.Local()))
 	}
-	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n", phrase.Group(id), phrase.TimeArg(p.then))
+	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n", phrase.Group(id), phrase.TimeArg(p.Time))
 	p.printSource(c)
 
 	p.warnOfUnreadHistory(c)
@@ -34,7 +35,7 @@ func (p *undoPlan) print(c *subcommand.Invocation, id string, unknown []string) 
 // printSource prints where the plan comes from, and how exact it is.
 func (p *undoPlan) printSource(c *subcommand.Invocation) {
 	const precision = 100 * time.Millisecond
-	newest, oldest := p.ages()
+	newest, oldest := p.Ages()
 	age := fmt.Sprintf("The commits are up to %v older than that time", oldest.Truncate(precision)+precision)
 
 	// One idle partition would hide how exact the others are.
@@ -42,10 +43,10 @@ func (p *undoPlan) printSource(c *subcommand.Invocation) {
 		age += fmt.Sprintf(" (the newest: %v)", newest.Round(precision))
 	}
 
-	fromSidecars := p.partitionsIn(inSidecars)
+	fromSidecars := p.Partitions(timeline.InSidecars)
 	source := "Source: Kafka's history (" + phrase.Partition(group.OffsetsTopic, p.offsetsPartition) + ")"
 	switch {
-	case len(p.partitionsIn(inKafka)) == 0:
+	case len(p.Partitions(timeline.InKafka)) == 0:
 		fmt.Fprintf(c.Stdout, "Source: the sidecars' history. %s.\n"+
 			"If it has dropped later ones, their records are repeated too.\n\n", age)
 	case len(fromSidecars) > 0:
@@ -65,7 +66,7 @@ func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
 	}
 
 	// The messages about these partitions already include the error.
-	if len(p.partitionsIn(unrecorded, inGap)) > 0 {
+	if len(p.Partitions(timeline.Unrecorded, timeline.InGap)) > 0 {
 		return
 	}
 	if errors.Is(p.kafkaErr, context.DeadlineExceeded) {
@@ -73,7 +74,7 @@ func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
 		return
 	}
 
-	if _, oldest := p.ages(); oldest > time.Minute {
+	if _, oldest := p.Ages(); oldest > time.Minute {
 		c.Warnf("Kafka may have later commits: %v\n\n", p.kafkaErr)
 	}
 }
@@ -81,8 +82,8 @@ func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
 // warnOfUnverifiedTopics names the topics whose commits in Kafka's history have no topic id, as on Kafka before 4.1.
 func (p *undoPlan) warnOfUnverifiedTopics(c *subcommand.Invocation) {
 	var unverified []string
-	for _, partition := range p.partitionsIn(inKafka) {
-		if past := p.offsets[partition]; past.isRestorable() && past.TopicID == nil {
+	for _, partition := range p.Partitions(timeline.InKafka) {
+		if past := p.Offsets[partition]; past.IsRestorable() && past.TopicID == nil {
 			unverified = append(unverified, past.Topic)
 		}
 	}
@@ -103,7 +104,7 @@ func (p *undoPlan) explainGaps(c *subcommand.Invocation) {
 		"the group may have been rewound directly in Kafka.\n%s\n"+
 		"Choose the time of a row in 'offset-sidecar groups history'. "+
 		"To restore the last offsets that the sidecars saw, which can skip records, add --source sidecars.\n\n",
-		listPartitions(p.partitionsIn(inGap)), cause)
+		listPartitions(p.Partitions(timeline.InGap)), cause)
 }
 
 func listPartitions(partitions []group.Partition) string {
@@ -124,7 +125,7 @@ func (p *undoPlan) noOffsetsError(c *subcommand.Invocation, q *historyQuery, unk
 		where = " in " + phrase.ShortList(unknown, " and ")
 	}
 	return fmt.Errorf("the history of group %s has no offsets%s as of %s%s. %s",
-		phrase.Group(q.group), selected, phrase.TimeArg(p.then), where, p.whyUnknown(c))
+		phrase.Group(q.group), selected, phrase.TimeArg(p.Time), where, p.whyUnknown(c))
 }
 
 // historyAge is how long the sidecars keep old commits, at most.
@@ -133,10 +134,10 @@ const historyAge = 30 * 24 * time.Hour
 // whyUnknown explains why the plan has no offset in some partitions.
 func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
 	var firstCommits, deletions []time.Time
-	for _, past := range p.offsets {
-		if past.isMissing() && !past.At.IsZero() {
+	for _, past := range p.Offsets {
+		if past.IsMissing() && !past.At.IsZero() {
 			firstCommits = append(firstCommits, past.At.Local())
-		} else if past.isKnown() && past.Offset < 0 {
+		} else if past.IsKnown() && past.Offset < 0 {
 			deletions = append(deletions, past.At.Local())
 		}
 	}
@@ -146,7 +147,7 @@ func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
 	case len(firstCommits) > 0:
 		earliest := slices.MinFunc(firstCommits, time.Time.Compare)
 		text = "The history's earliest time is " + phrase.TimeArg(earliest) + ": " + p.whyHistoryIsShort() + "."
-	case len(p.partitionsIn(unrecorded, compacted)) > 0:
+	case len(p.Partitions(timeline.Unrecorded, timeline.Compacted)) > 0:
 		text = p.whyHistoryIsShort() + "."
 	case len(deletions) > 0:
 		latest := slices.MaxFunc(deletions, time.Time.Compare)
@@ -157,32 +158,32 @@ func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
 	}
 
 	sourceArgs := remote.SetFlags(c, "source")
-	usesBothHistories := len(sourceArgs) == 0 && p.local != nil
-	mentionsKafka := len(p.partitionsIn(compacted)) > 0
+	usesBothHistories := len(sourceArgs) == 0 && p.Sidecars != nil
+	mentionsKafka := len(p.Partitions(timeline.Compacted)) > 0
 	if p.kafkaErr != nil {
 		text += "\n" + p.kafkaErr.Error()
 	} else if usesBothHistories && !mentionsKafka {
 		text += " Kafka's history is no more complete."
 	}
 
-	flags := append([]string{"--since", phrase.TimeArg(p.then)}, sourceArgs...)
+	flags := append([]string{"--since", phrase.TimeArg(p.Time)}, sourceArgs...)
 	return text + "\nTo list the commits that are left: " + readingCommand(c, "history", c.Args[0], flags...).String()
 }
 
 // whyHistoryIsShort returns the likeliest reason why the history does not reach back to the plan's time.
 func (p *undoPlan) whyHistoryIsShort() string {
-	isCompacted := len(p.partitionsIn(compacted)) > 0
+	isCompacted := len(p.Partitions(timeline.Compacted)) > 0
 	switch {
-	case isCompacted && p.kafka.IsRedpanda:
+	case isCompacted && p.Kafka.IsRedpanda:
 		return "if there were earlier commits, Redpanda may have compacted " + group.OffsetsTopic +
 			" (see its cluster property min_compaction_lag_ms)"
 	case isCompacted:
 		return "Kafka has compacted " + group.OffsetsTopic + ", which removes older commits"
-	case p.local == nil:
+	case p.Sidecars == nil:
 		return "Kafka has no earlier commit of the group there"
-	case p.local.More > 0:
+	case p.Sidecars.More > 0:
 		return "it is too large to read in full"
-	case p.local.Now.Sub(p.then) > historyAge:
+	case p.Sidecars.Now.Sub(p.Time) > historyAge:
 		return "commits are kept for 30 days at most"
 	}
 	return "it begins with the first commit through the sidecars, begins again if they all lose their disks, " +

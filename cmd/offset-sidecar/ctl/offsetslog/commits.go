@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -23,31 +24,17 @@ const (
 	maxMetadataBytes = 16 << 20
 )
 
-// Snapshot is a group's offsets at some time.
-type Snapshot struct {
-	// Commits has each partition's last commit or deletion up to that time, if the log still has it.
-	Commits map[group.Partition]group.Commit
-	// Missing has the group's other partitions, each with the time of its earliest commit, if any.
-	Missing map[group.Partition]time.Time
-	// Deleted has the topics in which offsets were deleted afterwards, as happens when the topic is deleted.
-	Deleted map[string]bool
-	// LastDeletion is the time of the last such deletion.
-	LastDeletion time.Time
-	// Compacted is set if records were removed. Otherwise the Missing partitions had no offset at that time.
-	Compacted bool
-	// IsRedpanda is set if transactions also leave gaps in the log, so that Compacted is only a possibility.
-	IsRedpanda bool
-}
-
 // AsOf returns the group's offsets at a time, in the selected partitions. current are those that have an offset now. It
 // reads from that time to the end, which reveals the deleted ones, and then backward until none is missing. It calls
 // visit with each commit that it reads.
 func (l *Log) AsOf(
 	ctx context.Context, then time.Time, current []group.Partition, selected func(group.Partition) bool,
 	visit func(group.Commit),
-) (*Snapshot, error) {
-	s := &Snapshot{Missing: map[group.Partition]time.Time{}, Deleted: map[string]bool{}, Compacted: l.start > 0}
-	s.IsRedpanda = l.isRedpanda
+) (*timeline.Snapshot, error) {
+	s := &timeline.Snapshot{
+		Missing: map[group.Partition]time.Time{}, Deleted: map[string]bool{},
+		Compacted: l.start > 0, IsRedpanda: l.isRedpanda,
+	}
 	for _, p := range current {
 		if selected(p) {
 			s.Missing[p] = time.Time{}

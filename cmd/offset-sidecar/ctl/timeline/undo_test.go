@@ -1,18 +1,14 @@
-package groups
+package timeline
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // commits lists partition, offset, Unix time and optionally imported, newest first. Plans are for the time 100.
@@ -31,55 +27,56 @@ func historyOf(all commits) *lag.CommitHistory {
 }
 
 // planOf returns the plan for a mirrored group. Kafka's history is compacted, or unreadable if it is nil.
-func planOf(sidecars, kafka commits, prepare func(*undoPlan)) *undoPlan {
-	p := &undoPlan{then: time.Unix(100, 0), offsets: map[group.Partition]pastOffset{}, local: historyOf(sidecars)}
-	for _, c := range p.local.AsOf(p.local.Now) {
-		p.current.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: c.Topic, Partition: c.Partition, At: c.Offset}})
+func planOf(sidecars, kafka commits, prepare func(*Histories)) *Plan {
+	then := time.Unix(100, 0)
+	h := Histories{Sidecars: historyOf(sidecars), Current: map[group.Partition]int64{}}
+	for _, c := range h.Sidecars.AsOf(h.Sidecars.Now) {
+		h.Current[c.TopicPartition()] = c.Offset
 	}
 	if prepare != nil {
-		prepare(p)
+		prepare(&h)
 	}
-	p.readSidecars("mirror")
-	if kafka == nil {
-		return p
+	if kafka != nil {
+		h.Kafka, _ = ReadKafka(snapshotsOf(historyOf(kafka), true), h.Sidecars, then)
 	}
+	return PlanUndo(h, UndoOptions{Time: then})
+}
 
-	snapshot := &offsetslog.Snapshot{
-		Commits: map[group.Partition]group.Commit{}, Missing: map[group.Partition]time.Time{}, Compacted: true,
-	}
-	clock := newBrokerClock(p.local, p.then)
-	for _, c := range historyOf(kafka).Commits {
-		snapshot.Missing[c.TopicPartition()] = c.At
-		clock.check(c)
-	}
-	for _, c := range historyOf(kafka).AsOf(p.then) {
-		snapshot.Commits[c.TopicPartition()] = c
-		delete(snapshot.Missing, c.TopicPartition())
-	}
-	for _, c := range historyOf(kafka).Commits {
-		if c.Offset < 0 && c.At.After(p.then) {
-			snapshot.Deleted = map[string]bool{c.Topic: true}
+// snapshotsOf stands in for the reader of Kafka's history.
+func snapshotsOf(kafka *lag.CommitHistory, isCompacted bool) SnapshotFunc {
+	return func(then time.Time, visit func(group.Commit)) (*Snapshot, error) {
+		s := &Snapshot{
+			Commits: map[group.Partition]group.Commit{}, Missing: map[group.Partition]time.Time{},
+			Deleted: map[string]bool{}, Compacted: isCompacted,
 		}
+		for _, c := range kafka.Commits {
+			visit(c)
+			s.Missing[c.TopicPartition()] = c.At
+			if c.Offset == none && c.At.After(then) {
+				s.Deleted[c.Topic] = true
+			}
+		}
+		for _, c := range kafka.AsOf(then) {
+			s.Commits[c.TopicPartition()] = c
+			delete(s.Missing, c.TopicPartition())
+		}
+		return s, nil
 	}
-	p.readKafka(snapshot, clock)
-	return p
 }
 
-func handedOver(p *undoPlan)  { p.local.Upstream = true }
-func anHourLater(p *undoPlan) { p.local.Now = p.local.Now.Add(time.Hour) }
-func movedInKafka(p *undoPlan) {
-	p.current.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: "t", At: 77}})
-}
+func handedOver(h *Histories)   { h.Sidecars.Upstream = true }
+func anHourLater(h *Histories)  { h.Sidecars.Now = h.Sidecars.Now.Add(time.Hour) }
+func movedInKafka(h *Histories) { h.Current[group.Partition{Topic: "t"}] = 77 }
 
-func transactional(p *undoPlan) {
-	p.local.Upstream = true
-	p.local.Transactional = true
+func transactional(h *Histories) {
+	h.Sidecars.Upstream = true
+	h.Sidecars.Transactional = true
 }
 
 // undoCases has plans by name. want lists the restored PARTITION:OFFSET, and then the partitions in doubt.
 type undoCases map[string]struct {
 	sidecars, kafka commits
-	prepare         func(*undoPlan)
+	prepare         func(*Histories)
 	want            string
 }
 
@@ -87,15 +84,15 @@ func (cases undoCases) check(t *testing.T) {
 	t.Helper()
 	for name, c := range cases {
 		plan := planOf(c.sidecars, c.kafka, c.prepare)
-		plan.markDoubts()
-		wanted, _ := plan.positions(&historyQuery{group: "g"}, new(offsets.Skipped))
 
 		var results []string
-		for _, w := range wanted {
-			results = append(results, fmt.Sprint(w.Partition, ":", w.Offset))
+		for _, p := range plan.Partitions(InSidecars, InKafka) {
+			if past := plan.Offsets[p]; past.IsRestorable() {
+				results = append(results, fmt.Sprint(p.Index, ":", past.Offset))
+			}
 		}
-		for _, doubtful := range plan.partitionsIn(inGap, compacted, inDeletedTopic) {
-			results = append(results, listPartitions([]group.Partition{doubtful}))
+		for _, p := range plan.Partitions(InGap, Compacted, InDeletedTopic) {
+			results = append(results, fmt.Sprint("t-", p.Index))
 		}
 		if got := strings.Join(results, " "); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
@@ -163,9 +160,9 @@ func TestUndoNeedsKafkasHistoryInAGap(t *testing.T) {
 
 // A direct reset of a group whose offsets are upstream leaves no trace in the sidecars' history.
 func TestUndoOfUpstreamOffsetsNeedsKafkasHistory(t *testing.T) {
-	denied := func(p *undoPlan) {
-		transactional(p)
-		p.kafkaErr = errors.New("denied")
+	denied := func(h *Histories) {
+		transactional(h)
+		h.KafkaFailed = true
 	}
 	undoCases{
 		"between commits":   {commits{{0, 12, 150}, {0, 9, 20}}, nil, denied, "t-0"},
@@ -190,12 +187,12 @@ func TestUndoSuspectsGapsInHistoriesOfOlderVersions(t *testing.T) {
 
 // Without its id, an offset would be restored in a recreated topic.
 func TestKafkasPlanKeepsTheSidecarsTopicIDs(t *testing.T) {
-	plan := planOf(commits{{0, 1, 150}, {0, 2, 20}}, commits{{0, 5, 90}, {1, 5, 90}}, func(p *undoPlan) {
-		p.local.Commits[0].TopicID = []byte("new")
-		p.local.Commits[1].TopicID = []byte("old")
+	plan := planOf(commits{{0, 1, 150}, {0, 2, 20}}, commits{{0, 5, 90}, {1, 5, 90}}, func(h *Histories) {
+		h.Sidecars.Commits[0].TopicID = []byte("new")
+		h.Sidecars.Commits[1].TopicID = []byte("old")
 	})
 	for i := range int32(2) {
-		if got := plan.offsets[group.Partition{Topic: "t", Index: i}]; got.Offset != 5 || string(got.TopicID) != "old" {
+		if got := plan.Offsets[group.Partition{Topic: "t", Index: i}]; got.Offset != 5 || string(got.TopicID) != "old" {
 			t.Errorf("got %+v", got)
 		}
 	}

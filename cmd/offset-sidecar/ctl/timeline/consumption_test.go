@@ -1,10 +1,9 @@
-package groups
+package timeline
 
 import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
@@ -19,9 +18,9 @@ func TestRangeStopsAtACommitWithTheBatchInProgress(t *testing.T) {
 		"automatic":         {commits: [][2]int64{{-4, 10}, {1, 20}, {6, 20}, {11, 30}, {16, 40}}, want: 30},
 		"a quiet partition": {commits: [][2]int64{{-900, 10}, {900, 11}, {1800, 12}}, want: 11},
 		"mirrored":          {commits: [][2]int64{{-1, 10}, {1, 20}, {3, 30}}, delay: 2 * time.Second, want: 30},
-		"stalled":           {commits: [][2]int64{{-4, 10}, {1, 10}, {6, 10}}, want: offsets.None},
+		"stalled":           {commits: [][2]int64{{-4, 10}, {1, 10}, {6, 10}}, want: none},
 	} {
-		h := &windowHistory{start: &undoPlan{}, partitions: map[group.Partition]*consumption{}}
+		h := &Consumption{start: &Plan{}, partitions: map[group.Partition]*progress{}}
 		feed := h.newFeed(time.Unix(0, 0), test.delay)
 		for _, commit := range test.commits {
 			feed.add(group.Commit{At: time.Unix(commit[0], 0), Offset: commit[1]})

@@ -1,4 +1,4 @@
-package groups
+package timeline
 
 import (
 	"slices"
@@ -47,7 +47,7 @@ func (b *brokerClock) check(theirs group.Commit) {
 
 	// An imported offset really was in Kafka first.
 	own := highs[reached-1]
-	if !own.Imported && own.At.Sub(theirs.At) > clockSkew {
+	if !own.Imported && own.At.Sub(theirs.At) > lag.ClockSkew {
 		b.isBehind = true
 	}
 }
