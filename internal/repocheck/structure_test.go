@@ -114,6 +114,16 @@ var prohibitions = []struct{ rule, packages, except, imports, allowed string }{
 		imports:  "./cmd/offset-sidecar/ctl/groups ./cmd/offset-sidecar/ctl/local ./cmd/offset-sidecar/manifest",
 	},
 	{
+		rule:     "the operator's commands do not depend on 'backfill', which builds on them",
+		packages: "./cmd/offset-sidecar/ctl/...",
+		imports:  "./cmd/offset-sidecar/backfill/...",
+	},
+	{
+		rule:     "what decides a change of offsets takes options, and does not know the command line",
+		packages: "./cmd/offset-sidecar/ctl/offsets",
+		imports:  "./cmd/offset-sidecar/subcommand github.com/urfave/... flag os",
+	},
+	{
 		rule:     "only the client of the sidecar's commands knows how they travel",
 		packages: "./cmd/offset-sidecar/...",
 		except:   "./cmd/offset-sidecar/ctl/sidecars",
@@ -229,6 +239,28 @@ func TestStateMachinesHaveNoClockGoroutineOrChannel(t *testing.T) {
 			}
 			return true
 		})
+	}
+}
+
+// A subcommand that needs another's work calls the package below both. Running the command line instead would turn typed
+// results and errors into text. Nothing else that these packages call is named Run and takes arguments.
+func TestNoSubcommandRunsTheCommandLine(t *testing.T) {
+	const runners = "./cmd/offset-sidecar/subcommand " + testHelpers
+	set := token.NewFileSet()
+	for _, file := range productFiles(t, set, "./cmd/offset-sidecar/...", 0) {
+		name := set.Position(file.Pos()).Filename
+		if name == "cmd/offset-sidecar/main.go" || matches(runners, "./"+filepath.Dir(name)) {
+			continue
+		}
+		for n := range ast.Preorder(file) {
+			call, isCall := n.(*ast.CallExpr)
+			if !isCall || len(call.Args) == 0 {
+				continue
+			}
+			if method, ok := call.Fun.(*ast.SelectorExpr); ok && matches("Run RunContext", method.Sel.Name) {
+				t.Errorf("%s: runs the command line; call the package that does the work", set.Position(n.Pos()))
+			}
+		}
 	}
 }
 

@@ -1,13 +1,13 @@
 package backfill
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/part"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/suggest"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -52,8 +52,8 @@ func (p *plan) withRepair(c *subcommand.Invocation, breach error) error {
 		strings.TrimSpace("The group was not moved, so it skips nothing. "+state.DescribeRepair(p.backlog.spans)))
 }
 
-// advance moves the group across spans that every part has finished, if it has stayed stopped at their starts. It does that
-// with 'groups advance', and prints that command if it cannot.
+// advance moves the group across spans that every part has finished, if it has stayed stopped at their starts. If it cannot,
+// it prints the 'groups advance' that does.
 func (p *plan) advance(c *subcommand.Invocation, finished rangefile.Ranges) error {
 	b := p.backlog
 	state, err := b.client.Verify(c.Context.Context, p.conditionFor(b))
@@ -71,14 +71,12 @@ func (p *plan) advance(c *subcommand.Invocation, finished rangefile.Ranges) erro
 		return nil
 	}
 
-	var output bytes.Buffer
-	program := subcommand.Program{
-		Version: c.Version, Subcommands: c.Subcommands, Lookup: c.Lookup, Environ: c.Environ, Net: c.Net,
-		Signals: c.Signals, Stdout: &output, Stderr: &output,
-	}
-	if code := program.Run(command.Args); code != 0 {
-		return fmt.Errorf("the group could not be moved past the finished offsets:\n%s\nIt repeats them, unless this succeeds:\n  %s",
-			bytes.TrimSpace(output.Bytes()), c.AddNext("advance", command))
+	// A signal may have ended the copies. Only another one interrupts this.
+	ctx, stop := c.Interruptible()
+	defer stop()
+	if err := b.client.Advance(ctx, finished, audit.Author(c)); err != nil {
+		return fmt.Errorf("the group could not be moved past the finished offsets: %w\nIt repeats them, unless this succeeds:\n  %s",
+			err, c.AddNext("advance", command))
 	}
 	p.result.Advanced = finished.ForOutput()
 	fmt.Fprintf(c.Stdout, "Moved group %s past %v.\n", phrase.Group(p.group), finished)

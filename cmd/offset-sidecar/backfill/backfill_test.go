@@ -19,7 +19,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/groups"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
@@ -77,7 +76,7 @@ func program(out io.Writer, env []string) *subcommand.Program {
 	}
 	return &subcommand.Program{
 		Subcommands: func(p *subcommand.Program) []*cli.Command {
-			return []*cli.Command{Command(p), worker.Command(p, open), groups.Command(p)}
+			return []*cli.Command{Command(p), worker.Command(p, open)}
 		},
 		Stdout:  out,
 		Stderr:  out,

@@ -34,17 +34,12 @@ func groupsAdvance(c *subcommand.Invocation, result *resetResult) error {
 	}
 
 	var state *production.State
-	positions := func(ctx context.Context, client *sidecars.Client, _ *offsets.Skipped) (wanted []offsets.Position, err error) {
-		if state, err = productionClient(ctx, c, client).Read(ctx); err != nil {
+	positions := func(ctx context.Context, client *sidecars.Client, _ *offsets.Skipped) ([]offsets.Position, error) {
+		state, err = productionClient(ctx, c, client).Read(ctx)
+		if err != nil {
 			return nil, err
 		}
-		if err := checkAdvance(state, spans); err != nil {
-			return nil, err
-		}
-		for _, r := range spans {
-			wanted = append(wanted, offsets.Position{Group: c.Args[0], Topic: r.Topic, Partition: r.Partition, Offset: r.Stop})
-		}
-		return wanted, nil
+		return state.PositionsAfter(spans)
 	}
 	if err := resetGroup(c, c.Args[0], options, result, positions); err != nil || !options.execute {
 		return err
@@ -79,20 +74,4 @@ func parseSpans(c *subcommand.Invocation) (spans rangefile.Ranges, err error) {
 		return nil, c.UsageError("expected at most one range for each partition")
 	}
 	return spans, nil
-}
-
-// checkAdvance returns an error unless the group is stopped at the starts of spans. A partition may also be at its stop,
-// where an earlier attempt has left it.
-func checkAdvance(state *production.State, spans rangefile.Ranges) error {
-	// The commit itself refuses members without --live, and a claim.
-	condition := production.Condition{AssumesPaused: true}
-	for _, r := range spans {
-		if state.Offsets[group.Partition{Topic: r.Topic, Index: r.Partition}] != r.Stop {
-			condition.Spans = append(condition.Spans, r)
-		}
-	}
-	if err := condition.Check(state); err != nil {
-		return fmt.Errorf("%w. No offset was changed, so the group processes the rest of those ranges by itself", err)
-	}
-	return nil
 }

@@ -18,7 +18,7 @@ var (
 	paused   = group.Pauses{{Partition: group.AllPartitions}}
 )
 
-func offsets(first, second int64) map[group.Partition]int64 {
+func offsetsAt(first, second int64) map[group.Partition]int64 {
 	return map[group.Partition]int64{{Topic: "t"}: first, {Topic: "t", Index: 1}: second}
 }
 
@@ -45,13 +45,13 @@ func TestGroupMustBeStoppedAtTheStarts(t *testing.T) {
 		"one partition paused": {assumed, State{Claims: claim, Pauses: group.Pauses{{Topic: "t"}}}, "not paused in t-1"},
 		"a time limit":         {assumed, State{Claims: claim, Pauses: timed}, "ends at"},
 		"around the pause":     {assumed, State{Consumers: consumer, Pauses: paused}, "app at 10.0.0.1"},
-		"rewound":              {assumed, State{Offsets: offsets(5, 4)}, "offset 4 of t-1"},
-		"moved on":             {inJob, State{Offsets: offsets(6, 5)}, "offset 6 of t-0"},
+		"rewound":              {assumed, State{Offsets: offsetsAt(5, 4)}, "offset 4 of t-1"},
+		"moved on":             {inJob, State{Offsets: offsetsAt(6, 5)}, "offset 6 of t-0"},
 		"private":              {inJob, State{Offsets: map[group.Partition]int64{}}, ""},
-		"mirrored and rewound": {inJob, State{Offsets: offsets(4, 5), Pauses: paused}, "offset 4 of t-0"},
+		"mirrored and rewound": {inJob, State{Offsets: offsetsAt(4, 5), Pauses: paused}, "offset 4 of t-0"},
 	} {
 		if test.state.Offsets == nil {
-			test.state.Offsets = offsets(5, 5)
+			test.state.Offsets = offsetsAt(5, 5)
 		}
 		err := test.condition.Check(&test.state)
 		if (err == nil) != (test.problem == "") || !strings.Contains(fmt.Sprint(err), test.problem) {
@@ -65,10 +65,10 @@ func TestRepairSeeksOnlyBackAndOnlyWhereProductionMayHaveRead(t *testing.T) {
 		state State
 		want  string
 	}{
-		"one is past its start":    {State{Offsets: offsets(7, 5)}, "t:0"},
-		"one was rewound":          {State{Offsets: offsets(4, 7), Claims: claim}, "t:1"},
-		"nothing is committed yet": {State{Offsets: offsets(5, 5), Consumers: consumer}, "t:0 t:1"},
-		"members, but paused":      {State{Offsets: offsets(5, 5), Claims: claim, Pauses: paused}, ""},
+		"one is past its start":    {State{Offsets: offsetsAt(7, 5)}, "t:0"},
+		"one was rewound":          {State{Offsets: offsetsAt(4, 7), Claims: claim}, "t:1"},
+		"nothing is committed yet": {State{Offsets: offsetsAt(5, 5), Consumers: consumer}, "t:0 t:1"},
+		"members, but paused":      {State{Offsets: offsetsAt(5, 5), Claims: claim, Pauses: paused}, ""},
 	} {
 		var got []string
 		for word := range strings.FieldsSeq(test.state.DescribeRepair(spans)) {

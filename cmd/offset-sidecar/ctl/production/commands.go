@@ -17,7 +17,7 @@ func (s *State) ChangeFlags() []string {
 	switch {
 	case len(s.Claims) > 0:
 		return []string{"--live", "--execute"}
-	case s.IsCoordinated && len(s.Consumers) > 0:
+	case s.needsLiveSeek():
 		return slices.Concat(s.address, []string{"--live", "--execute"})
 	}
 	return slices.Concat(s.address, []string{"--execute"})
