@@ -58,6 +58,11 @@ var prohibitions = []struct{ rule, packages, except, imports, allowed string }{
 		imports:  "context os/... sync/... math/rand/... github.com/twmb/... ./coordinator/... ./tracing",
 	},
 	{
+		rule:     "the rules for an undo and a range make no requests",
+		packages: "./cmd/offset-sidecar/ctl/timeline",
+		imports:  "context net/... ./cmd/... github.com/twmb/franz-go/pkg/kgo",
+	},
+	{
 		rule:     "the coordinator and the parsers open no sockets",
 		packages: "./coordinator/... ./wire",
 		imports:  "net net/http ./proxy/... ./upstream/... github.com/twmb/franz-go/pkg/kgo",
@@ -119,8 +124,8 @@ var prohibitions = []struct{ rule, packages, except, imports, allowed string }{
 		imports:  "./cmd/offset-sidecar/backfill/...",
 	},
 	{
-		rule:     "what decides a change of offsets takes options, and does not know the command line",
-		packages: "./cmd/offset-sidecar/ctl/offsets",
+		rule:     "what decides a change of offsets, an undo or a range does not know the command line",
+		packages: "./cmd/offset-sidecar/ctl/offsets ./cmd/offset-sidecar/ctl/timeline",
 		imports:  "./cmd/offset-sidecar/subcommand github.com/urfave/... flag os",
 	},
 	{
