@@ -54,8 +54,21 @@ func Widened(path string, more File) (File, error) {
 }
 
 // Add widens the range file at path, or creates it, and returns its new content. It refuses any other kind of file.
-// Concurrent calls take turns, also between processes, if the file system supports locks.
 func Add(path string, more File) (File, error) {
+	return update(path, func() (File, error) { return Widened(path, more) })
+}
+
+// Remove takes offsets out of the range file at path, and returns its new content.
+func Remove(path string, ranges Ranges) (File, error) {
+	return update(path, func() (File, error) {
+		file, err := Read(path)
+		file.Ranges = file.Ranges.Without(ranges)
+		return file, err
+	})
+}
+
+// update writes what change returns. Concurrent calls take turns, also between processes, if the file system supports locks.
+func update(path string, change func() (File, error)) (File, error) {
 	// The lock is on the directory, because the file itself is replaced.
 	dir, err := os.Open(filepath.Dir(followLinks(path)))
 	if err != nil {
@@ -64,11 +77,11 @@ func Add(path string, more File) (File, error) {
 	defer dir.Close()
 	_ = syscall.Flock(int(dir.Fd()), syscall.LOCK_EX)
 
-	widened, err := Widened(path, more)
+	file, err := change()
 	if err != nil {
 		return File{}, err
 	}
-	return widened, Write(path, widened)
+	return file, Write(path, file)
 }
 
 // Write creates or replaces the file at path atomically. When it returns, the file survives a power failure.

@@ -1,6 +1,7 @@
 package groups_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -98,6 +99,40 @@ func TestLiveSeekSavesFromTheStoredOffset(t *testing.T) {
 
 		g.expect("seek g --all-topics --to latest --live --execute --save "+path, exit.OK, "--upstream "+g.upstream)
 		expectRangeFile(t, path, "t-1:4-10")
+	})
+}
+
+// startGroupThatCommitsOnRevocation returns a group that is at offset 2 of t-0 and t-1. In any partition that it loses, its
+// consumer commits offset 7.
+func startGroupThatCommitsOnRevocation(t *testing.T) *liveGroup {
+	commit := func(ctx context.Context, consumer *kgo.Client, offset int64, partitions ...int32) {
+		for _, p := range partitions {
+			_ = consumer.CommitRecords(ctx, &kgo.Record{Topic: "t", Partition: p, Offset: offset - 1, LeaderEpoch: -1})
+		}
+	}
+	g := startLiveGroup(t, kgo.DisableAutoCommit(),
+		kgo.OnPartitionsRevoked(func(ctx context.Context, consumer *kgo.Client, revoked map[string][]int32) {
+			commit(ctx, consumer, 7, revoked["t"]...)
+		}))
+	commit(t.Context(), g.consumer, 2, 0, 1)
+	return g
+}
+
+func TestLiveSeekDropsFromItsFileWhatWasCommittedMeanwhile(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startGroupThatCommitsOnRevocation(t)
+		g.env = append(g.env, "container=test")
+		path := filepath.Join(t.TempDir(), "gap.json")
+		earlier := rangefile.File{Group: "g", Ranges: rangefile.Ranges{{Topic: "t", Partition: 1, Start: 0, Stop: 4}}}
+		if err := rangefile.Write(path, earlier); err != nil {
+			t.Fatal(err)
+		}
+
+		// Without an offset in t-2, nothing shows that the consumer has begun at the oldest record.
+		g.expect("seek g --topic t:0,1,2 --to latest --live --execute -o json --save "+path, exit.OK,
+			`(?s)"saved": \[\s*\{[^}]*"start": 7,`, "has committed 8 records")
+		expectRangeFile(t, path, "t-0:7-10 t-1:0-4 t-1:7-10 t-2:0-10")
 	})
 }
 

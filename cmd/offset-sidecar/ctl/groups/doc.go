@@ -50,7 +50,7 @@
 //
 // # Range files
 //
-// A seek can save what it skips (save.go), and says how to backfill that (backfillhint.go). 'groups range' (range.go)
+// A seek can save what it skips (save.go, savecommitted.go), and says how to backfill that (backfillhint.go). 'groups range' (range.go)
 // finds a group's backlog (rangebacklog.go), or the offsets of a window: by the records' timestamps (rangewritten.go), or
 // from the histories that an undo reads (rangehistory.go, rangeprocessed.go).
 package groups

@@ -72,6 +72,7 @@ func (r *reset) applyLive(ctx context.Context, plan *offsets.Plan) (err error) {
 	if err := saved.widen(seeks[0].changes()); err != nil {
 		return err
 	}
+	saved.dropCommitted(ctx, seeks[0])
 	saved.printNextStep(ctx)
 	return seekErr
 }

@@ -75,8 +75,8 @@ func emptyPartitions(ctx context.Context, c *subcommand.Invocation, client *side
 		phrase.Group(reader.Group), production.ListPartitions(lacking), topicText(topics...))
 }
 
-// savedSkips is the file of 'groups seek --save'. It is on disk before any offset changes, and is only ever widened, so
-// that the file and the group together cover every offset wherever the command is interrupted.
+// savedSkips is the file of 'groups seek --save'. It is on disk before any offset changes, so that the file and the
+// group together cover every offset wherever the command is interrupted.
 //
 // It is nil without --save and in a dry run. Its methods then do nothing.
 type savedSkips struct {
@@ -86,6 +86,10 @@ type savedSkips struct {
 	file rangefile.File
 	// added has the ranges of this seek.
 	added rangefile.Ranges
+	// earlier has the ranges that the file had before.
+	earlier rangefile.Ranges
+	// isNarrowed is set once dropCommitted has taken offsets out of the file.
+	isNarrowed bool
 }
 
 // saveSkips saves what the changes are going to skip. In a dry run, it only prints what it would save.
@@ -109,6 +113,11 @@ func (r *reset) saveSkips(ctx context.Context, changes []offsets.Change) (*saved
 		return nil, exit.UsageError(fmt.Errorf("--save: %w; choose a new name for the file. No offset was changed", err))
 	}
 	s.warnOfKeys(ctx, k, added.Ranges)
+	before, err := rangefile.Widened(s.options.save, rangefile.File{Group: added.Group})
+	if err != nil {
+		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
+	}
+	s.earlier = before.Ranges
 	file, err := widen(s.options.save, added)
 	if err != nil {
 		return nil, fmt.Errorf("--save: %w; no offset was changed", err)
@@ -256,7 +265,8 @@ func (s *savedSkips) widen(done []offsets.Change) error {
 		return fmt.Errorf("--save: %w; the seek has also skipped %v, so add that to the file", err, missing)
 	}
 	s.file = file
-	s.result.Saved = s.added.Union(missing).ForOutput()
+	s.added = s.added.Union(missing)
+	s.result.Saved = s.added.ForOutput()
 
 	if err := refuseFinished(s.options.save, more); err != nil {
 		return fmt.Errorf("--save: %w, but the seek has skipped them again; delete that list", err)
@@ -266,19 +276,22 @@ func (s *savedSkips) widen(done []offsets.Change) error {
 
 // printNextStep prints how to process the file.
 func (s *savedSkips) printNextStep(ctx context.Context) {
-	if s == nil || s.file.Ranges.Count() == 0 {
+	if s == nil {
 		return
 	}
 	c := s.invocation
-	phrase.Fprintf(c.Stdout, "\n%s has %s. Once skipped, they do not count as lag, and only a backfill processes them.\n",
-		s.options.save, describeRanges(s.file.Ranges))
+	hasRanges := s.file.Ranges.Count() > 0
+	if hasRanges {
+		phrase.Fprintf(c.Stdout, "\n%s has %s. Once skipped, they do not count as lag, and only a backfill processes them.\n",
+			s.options.save, describeRanges(s.file.Ranges))
+	}
 
 	// A container can be replaced at any time, and may have no tools with which to copy a file out of it.
-	if isInContainer(c) {
+	if (hasRanges || s.isNarrowed) && isInContainer(c) {
 		fmt.Fprintf(c.Stdout, "That file is in the container, so keep this copy:\n%s", s.file.Encode())
 	}
 
-	if hasMore := s.warnOfBadRecord(); hasMore {
+	if hasRanges && s.warnOfBadRecord() {
 		printBackfillCommand(ctx, c, s.client, c.Stdout, s.options.save)
 	}
 }

@@ -30,3 +30,28 @@ func TestSavedStartIsLoweredButNeverRaised(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAConsumersOwnProgressCountsAsCommitted(t *testing.T) {
+	log := rangefile.Range{Topic: "t", Start: 10}
+	move := func(partition int32, to int64) []group.Event {
+		return []group.Event{{Moves: []group.Move{{Topic: "t", Partition: partition, To: to}}}}
+	}
+	for name, c := range map[string]struct {
+		planned int64
+		others  []group.Event
+		want    int64
+	}{
+		"progress":                    {planned: 20, want: 30},
+		"no progress":                 {planned: 50},
+		"no offset":                   {planned: offsets.None},
+		"an expired offset":           {planned: 5},
+		"another live seek":           {planned: 20, others: move(0, 50)},
+		"another plain seek":          {planned: 20, others: []group.Event{{Targets: []group.Target{{Topic: "t", Offset: 40}}}}},
+		"an earlier seek":             {planned: 20, others: move(0, 20), want: 30},
+		"a seek in another partition": {planned: 20, others: move(1, 40), want: 30},
+	} {
+		if got := committedSince(log, c.planned, 50, c.others); got.Count() != c.want {
+			t.Errorf("%s: %v count as committed, want %d offsets", name, got, c.want)
+		}
+	}
+}
