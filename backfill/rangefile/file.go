@@ -4,38 +4,35 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// version is the version of the format.
-const version = 1
+// version is the version of the format that is written. Version 1 has no origin.
+const version = 2
 
-// The starts of the notes that tell a backfill by key where a file comes from.
+// Origin is the command that has written a file, if that decides what a backfill by key checks. Otherwise it is "".
+type Origin string
+
+// The origins.
 const (
-	BacklogNote = "backlog of the group"
-	SeekNote    = "skipped by groups seek"
-	// WholeBacklogNote is for a backlog whose partitions the operator has not selected.
-	WholeBacklogNote = BacklogNote + " in all its topics"
+	FromSeek    Origin = "seek"    // 'groups seek --save', which has moved the group past the ranges
+	FromBacklog Origin = "backlog" // 'groups range --backlog' with --topic
+	// FromWholeBacklog is for a file that is meant to have the backlog of every topic that the group reads.
+	FromWholeBacklog Origin = "whole_backlog"
 )
+
+// IsBacklog reports whether 'groups range --backlog' has written the file.
+func (o Origin) IsBacklog() bool { return o == FromBacklog || o == FromWholeBacklog }
 
 // File is the content of a range file. All ranges of a topic have the same topic id.
 type File struct {
-	Group string
+	Group  string
+	Origin Origin
 	// Note tells people where the ranges come from. A backfill resumes only a file whose note is unchanged.
 	Note   string
 	Ranges Ranges
 }
-
-// IsBacklog reports whether 'groups range --backlog' has written the file.
-func (f File) IsBacklog() bool { return strings.HasPrefix(f.Note, BacklogNote) }
-
-// IsWholeBacklog reports whether the file is meant to have the backlog of every topic that the group reads.
-func (f File) IsWholeBacklog() bool { return strings.HasPrefix(f.Note, WholeBacklogNote) }
-
-// IsFromSeek reports whether 'groups seek --save' has written the file.
-func (f File) IsFromSeek() bool { return strings.HasPrefix(f.Note, SeekNote) }
 
 // Widen returns f with the offsets of more added. It fails if more is for another group, or for a recreated topic.
 func (f File) Widen(more File) (File, error) {
@@ -58,6 +55,11 @@ func (f File) Widen(more File) (File, error) {
 		all[i].TopicID = ids[all[i].Topic]
 	}
 	f.Ranges = all.normalized()
+
+	// A group at the end of such a file has not processed it.
+	if more.Origin == FromSeek && more.Ranges.Count() > 0 {
+		f.Origin = FromSeek
+	}
 	return f, nil
 }
 
@@ -65,6 +67,9 @@ func (f File) Widen(more File) (File, error) {
 func (f File) Encode() []byte {
 	var out bytes.Buffer
 	fmt.Fprintf(&out, "{\n  \"version\": %d,\n  \"group\": %s,\n", version, quote(f.Group))
+	if f.Origin != "" {
+		fmt.Fprintf(&out, "  \"origin\": %s,\n", quote(string(f.Origin)))
+	}
 	if f.Note != "" {
 		fmt.Fprintf(&out, "  \"note\": %s,\n", quote(f.Note))
 	}

@@ -33,11 +33,16 @@ func Parse(name string, content []byte) (File, error) {
 	if !top.has("ranges") && !top.has("group") && !top.has("version") {
 		return File{}, fmt.Errorf("%s is not a range file; %s", name, writeHint)
 	}
-	if found := top.number("version", math.MaxInt32); found != version {
-		top.failf(top.field("version"), "the file has version %d, but this offset-sidecar reads only version %d; "+
+	found := top.number("version", math.MaxInt32)
+	switch found {
+	case 1:
+		top.allowOnly("version", "group", "note", "ranges")
+	case version:
+		top.allowOnly("version", "group", "origin", "note", "ranges")
+	default:
+		top.failf(top.field("version"), "the file has version %d, but this offset-sidecar reads only versions 1 and %d; "+
 			"use the one that wrote the file", found, version)
 	}
-	top.allowOnly("version", "group", "note", "ranges")
 
 	file := File{Group: top.text("group")}
 	if file.Group == "" {
@@ -46,6 +51,11 @@ func Parse(name string, content []byte) (File, error) {
 	if top.has("note") {
 		file.Note = top.text("note")
 	}
+	if found == 1 {
+		file.Origin = originOfNote(file.Note)
+	} else if top.has("origin") {
+		file.Origin = parseOrigin(top)
+	}
 	entries := top.list("ranges")
 	if top.err != nil {
 		return File{}, top.err
@@ -53,6 +63,28 @@ func Parse(name string, content []byte) (File, error) {
 
 	file.Ranges, err = parseRanges(entries)
 	return file, err
+}
+
+func parseOrigin(top *object) Origin {
+	origin := Origin(top.text("origin"))
+	if origin != FromSeek && !origin.IsBacklog() {
+		top.failf(top.field("origin"), `"origin" must be %s, %s or %s, not %q; restore what the command has written`,
+			FromSeek, FromBacklog, FromWholeBacklog, origin)
+	}
+	return origin
+}
+
+// originOfNote returns the origin of a file of version 1, which has it only at the start of its note.
+func originOfNote(note string) Origin {
+	switch {
+	case strings.HasPrefix(note, "skipped by groups seek"):
+		return FromSeek
+	case strings.HasPrefix(note, "backlog of the group in all its topics"):
+		return FromWholeBacklog
+	case strings.HasPrefix(note, "backlog of the group"):
+		return FromBacklog
+	}
+	return ""
 }
 
 // parseJSON checks the encoding and the syntax of a file, and returns its only value.

@@ -9,9 +9,9 @@ import (
 )
 
 const sample = `{
-  "version": 1,
+  "version": 2,
   "group": "billing",
-  "note": "skipped by a seek",
+  "origin": "seek",
   "ranges": [
     {"topic": "orders", "topic_id": "AQAAAAAAAAAAAAAAAAAAAA", "partition": 0, "start": 100, "stop": 200},
     {"topic": "refunds", "partition": 2, "start": 7, "stop": 9}
@@ -37,8 +37,10 @@ func TestBadEditsAreReportedWithTheirLine(t *testing.T) {
 		{sample, sample + sample, "gap.json:10: invalid JSON"},
 		{"  ]\n}", "", "gap.json:7: invalid JSON: unexpected end"},
 		{"9}", "9},", "gap.json:7: invalid JSON: remove the comma before ]"},
-		{`"version": 1`, `"version": 2, "new": 1`, "gap.json:2: the file has version 2"},
-		{`"version": 1,`, "", `gap.json:1: "version" is missing`},
+		{`"version": 2`, `"version": 3, "new": 1`, "gap.json:2: the file has version 3"},
+		{`"version": 2`, `"version": 1`, `gap.json:4: unknown field "origin"`},
+		{`"seek"`, `"Seek"`, `gap.json:4: "origin" must be`},
+		{`"version": 2,`, "", `gap.json:1: "version" is missing`},
 		{`"billing"`, `""`, `gap.json:3: "group" is empty`},
 		{`"billing"`, "null", `gap.json:3: "group" must be text`},
 		{`"start": 7, `, "", `gap.json:7: "start" is missing`},
@@ -58,6 +60,35 @@ func TestBadEditsAreReportedWithTheirLine(t *testing.T) {
 		if err == nil || !strings.HasPrefix(err.Error(), edit.want) {
 			t.Errorf("with %q: got %v, want %s", edit.new, err, edit.want)
 		}
+	}
+}
+
+func TestNoteOfVersion1BecomesAnOriginThatNoEditOfTheNoteChanges(t *testing.T) {
+	notes := map[string]Origin{
+		"skipped by groups seek; file created 2030-01-01T12:00:00.000Z":                 FromSeek,
+		"backlog of the group; file created 2030-01-01T12:00:00.000Z":                   FromBacklog,
+		"backlog of the group in all its topics; file created 2030-01-01T12:00:00.000Z": FromWholeBacklog,
+		"ticket 17": "",
+	}
+	for note, want := range notes {
+		file, err := Parse("gap.json", []byte(`{"version": 1, "group": "g", "note": "`+note+`", "ranges": []}`))
+		if err != nil || file.Origin != want || file.Note != note {
+			t.Errorf("version 1 with the note %q was read as %+v, %v", note, file, err)
+		}
+
+		for edited := range notes {
+			again, err := Parse("gap.json", []byte(strings.Replace(string(file.Encode()), note, edited, 1)))
+			if err != nil || again.Origin != want || again.Note != edited {
+				t.Errorf("after changing the note %q to %q: got %+v, %v", note, edited, again, err)
+			}
+		}
+	}
+}
+
+func TestFileThatASeekHasAddedToIsFromASeek(t *testing.T) {
+	file, err := File{Origin: FromBacklog}.Widen(File{Origin: FromSeek, Ranges: Ranges{{Topic: "t", Stop: 5}}})
+	if err != nil || file.Origin != FromSeek {
+		t.Errorf("got %+v, %v", file, err)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -303,6 +304,12 @@ func TestRangeFilesOfEachReleaseAreRead(t *testing.T) {
 		for file, want := range map[string]string{written: "offsets 0 to 9", skipped: "offsets 3 to 9"} {
 			plan, err := rig.TryCLI(r.T, "backfill", file, "--upstream", broker, "--", "true")
 			rig.CheckContains(r.T, fmt.Sprint(plan, err), want, "<nil>")
+		}
+
+		// The file must still be known to come from a seek, which has moved the group past it.
+		file, err := rangefile.Read(skipped)
+		if err != nil || file.Origin != rangefile.FromSeek {
+			r.Errorf("the saved file was read as %+v, %v", file, err)
 		}
 	})
 }

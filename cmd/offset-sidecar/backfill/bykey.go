@@ -83,7 +83,7 @@ func runByKey(c *subcommand.Invocation, r *request, file rangefile.File) error {
 
 // readBacklog reads the group, and selects the offsets to process.
 func (r *request) readBacklog(ctx context.Context, client *production.Client, file rangefile.File) (b *backlog, err error) {
-	b = &backlog{client: client, isWhole: file.IsWholeBacklog() || (r.path == "" && len(r.selected) == 0)}
+	b = &backlog{client: client, isWhole: file.Origin == rangefile.FromWholeBacklog || (r.path == "" && len(r.selected) == 0)}
 	if b.state, err = client.Read(ctx); err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func (r *request) readBacklog(ctx context.Context, client *production.Client, fi
 
 	// The gaps in a file from a seek lie between two incidents, and nobody has chosen to leave them out.
 	b.ranges = b.spans
-	if r.path != "" && !file.IsFromSeek() {
+	if r.path != "" && file.Origin != rangefile.FromSeek {
 		b.ranges = b.spans.Intersect(file.Ranges)
 	}
 	b.ranges = b.ranges.Without(r.options.LeftOut)

@@ -355,7 +355,7 @@ func TestPartitionWithoutAnOffsetIsRefusedUnlessOthersAreSelected(t *testing.T) 
 func TestFileFromASeekIsRefusedWithTheSeekThatMakesItUsable(t *testing.T) {
 	addr, admin := keyedKafka(t, 20, 3)
 	moveBilling(t, admin, 40)
-	file := rangefile.File{Group: "billing", Note: rangefile.SeekNote, Ranges: orders(22, 25, 30, 40)}
+	file := rangefile.File{Group: "billing", Origin: rangefile.FromSeek, Ranges: orders(22, 25, 30, 40)}
 	args := scriptArgs(cmdtest.File(t, "gap.json", string(file.Encode())), addr, plain, "--by-key", "--assume-paused")
 	expectProcessed(t, expectRun(t, args, 1, "would skip them", "groups seek billing --topic orders:0 --to 22 --bootstrap"), nil)
 

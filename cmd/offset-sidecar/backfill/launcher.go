@@ -77,7 +77,7 @@ func launch(ctx context.Context, c *subcommand.Invocation, p *plan) error {
 	}
 	file := rangefile.File{Group: p.group, Ranges: p.file}
 	if p.backlog != nil && p.backlog.isWhole {
-		file.Note = rangefile.WholeBacklogNote
+		file.Origin = rangefile.FromWholeBacklog
 	}
 	if err := rangefile.Write(l.rangesPath(), file); err != nil {
 		return err

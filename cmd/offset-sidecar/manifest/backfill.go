@@ -136,7 +136,7 @@ func (j *backfillJob) readRanges(c *subcommand.Invocation) error {
 		return fmt.Errorf("--backfill: %s has no ranges, so there is nothing to process", path)
 	case len(j.Ranges.Encode()) > maxRangeFileBytes:
 		return fmt.Errorf("--backfill: %s is too large for a ConfigMap: divide its ranges among several files", path)
-	case options.ByKey && j.Ranges.IsFromSeek():
+	case options.ByKey && j.Ranges.Origin == rangefile.FromSeek:
 		return refuseSeekFile(path, j.Ranges)
 	}
 

@@ -212,7 +212,7 @@ func TestJobByKeyHasAllRangesInEachPartAndPrintsTheNextSteps(t *testing.T) {
 // seekOutput returns what 'groups seek --save' prints in a container.
 func seekOutput(start, stop int64) string {
 	ranges := rangefile.Ranges{{Topic: "orders", Start: start, Stop: stop}}
-	file := rangefile.File{Group: "billing", Note: rangefile.SeekNote, Ranges: ranges}
+	file := rangefile.File{Group: "billing", Origin: rangefile.FromSeek, Ranges: ranges}
 	return fmt.Sprintf("Saved the offsets.\nThat file is in the container, so keep this copy:\n%sTo plan it:\n", file.Encode())
 }
 

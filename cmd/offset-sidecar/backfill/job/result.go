@@ -206,6 +206,7 @@ func (w *waiter) saveUnfinished(ctx context.Context, path string) error {
 		}
 	}
 	file.Ranges = unfinished
+	file.Origin = "" // its gaps are finished
 	file.Note = "unfinished by Job " + w.job.Metadata.Name + " (" + w.job.Metadata.UID + ")"
 	if _, err := rangefile.Add(path, file); err != nil {
 		return fmt.Errorf("--unfinished: %w", err)

@@ -133,7 +133,7 @@ func (t *task) checkProduction(ctx context.Context, k *remote.Kafka) error {
 			"any seek.\n%s", err, state.DescribeRepair(w.condition.Spans))
 	}
 	if err == nil && !w.condition.MayHideOffsets(state) {
-		return client.StartEmptyLogs(ctx, state, w.topics(), t.file.IsWholeBacklog())
+		return client.StartEmptyLogs(ctx, state, w.topics(), t.file.Origin == rangefile.FromWholeBacklog)
 	}
 	return err
 }

@@ -19,7 +19,7 @@ import (
 var seeBackfillHelp = phrase.SeeHelp("backfill", "docs/guides/backfill.md")
 
 // datedNote returns the note of a new range file. Its time distinguishes the file from an earlier one of that name.
-func datedNote(origin string) string { return origin + "; file created " + phrase.TimeArg(time.Now()) }
+func datedNote(text string) string { return text + "; file created " + phrase.TimeArg(time.Now()) }
 
 // describeRanges returns the size of ranges: "120 records in 3 partitions".
 func describeRanges(ranges rangefile.Ranges) string {

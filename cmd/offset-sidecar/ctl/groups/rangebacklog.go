@@ -36,9 +36,12 @@ func groupsBacklog(c *subcommand.Invocation, selected selection) error {
 	if err != nil {
 		return err
 	}
-	file := rangefile.File{Group: c.Args[0], Note: datedNote(rangefile.BacklogNote), Ranges: ranges}
+	file := rangefile.File{
+		Group: c.Args[0], Origin: rangefile.FromBacklog, Note: datedNote("backlog of the group"), Ranges: ranges,
+	}
 	if len(selected) == 0 {
-		file.Note = datedNote(rangefile.WholeBacklogNote)
+		file.Origin = rangefile.FromWholeBacklog
+		file.Note = datedNote("backlog of the group in all its topics")
 	}
 	if _, err := c.Stdout.Write(file.Encode()); err != nil {
 		return err

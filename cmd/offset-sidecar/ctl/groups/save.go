@@ -239,7 +239,7 @@ func (s *savedSkips) readLogs(ctx context.Context, k *remote.Kafka, changes []of
 }
 
 func (s *savedSkips) skippedBy(changes []offsets.Change) rangefile.File {
-	file := rangefile.File{Group: s.invocation.Args[0], Note: datedNote(rangefile.SeekNote)}
+	file := rangefile.File{Group: s.invocation.Args[0], Origin: rangefile.FromSeek, Note: datedNote("skipped by groups seek")}
 	for _, c := range changes {
 		r := s.logs[c.TopicPartition()]
 		r.Start = max(r.Start, c.OldOffset)

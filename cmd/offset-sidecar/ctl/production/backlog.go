@@ -199,7 +199,7 @@ func (s *State) Remaining(file rangefile.File) (rangefile.Ranges, error) {
 		offset, hasOffset := s.Offsets[partitionOf(r)]
 
 		// Only a backlog's end is known to have been reached by processing it.
-		isFinished := offset == r.Stop && file.IsBacklog()
+		isFinished := offset == r.Stop && file.Origin.IsBacklog()
 		if !hasOffset || offset < r.Start || (offset >= r.Stop && !isFinished) {
 			return nil, s.refuseFile(file, r)
 		}
@@ -213,11 +213,11 @@ func (s *State) refuseFile(file rangefile.File, span rangefile.Range) error {
 	problem := fmt.Sprintf("%s, but the range file has offsets %d to %d, and a backfill by key starts at the group's offsets",
 		s.describeOffset(span), span.Start, span.Stop-1)
 	passed := slices.DeleteFunc(file.Ranges.Spans(), func(r rangefile.Range) bool { return !s.isPast(r) })
-	if file.IsBacklog() || !s.isPast(span) {
+	if file.Origin.IsBacklog() || !s.isPast(span) {
 		return fmt.Errorf("%s. Replace the file with --group %s, which takes the present backlog", problem, phrase.ShellQuote(s.Group))
 	}
 
-	if file.IsFromSeek() {
+	if file.Origin == rangefile.FromSeek {
 		problem += ". 'groups seek --save' has moved the group past these records, so it would skip them"
 	}
 	return fmt.Errorf("%s.\nTo process the file by key, %s\nThen repeat this command", problem, s.seekTo(passed))
