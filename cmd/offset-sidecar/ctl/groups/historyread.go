@@ -201,8 +201,8 @@ func isOutOfOrder(copied group.Commit, local []group.Commit) bool {
 	// The commits before this index are newer.
 	i, _ := slices.BinarySearchFunc(local, copied.At, func(c group.Commit, at time.Time) int { return at.Compare(c.At) })
 
-	isLate := i < len(local) && local[i].Offset > copied.Offset && timeline.WithinCopyDelay(local[i].At, copied.At)
-	isEarly := i > 0 && local[i-1].Offset < copied.Offset && timeline.WithinCopyDelay(local[i-1].At, copied.At)
+	isLate := i < len(local) && local[i].Offset > copied.Offset && withinCopyDelay(local[i].At, copied.At)
+	isEarly := i > 0 && local[i-1].Offset < copied.Offset && withinCopyDelay(local[i-1].At, copied.At)
 	return isLate || isEarly
 }
 
@@ -215,7 +215,7 @@ func addMissingCommits(local, kafka *lag.CommitHistory) {
 	}
 
 	for _, c := range kafka.Commits {
-		isOriginal := func(at time.Time) bool { return timeline.WithinCopyDelay(at, c.At) }
+		isOriginal := func(at time.Time) bool { return withinCopyDelay(at, c.At) }
 		if !slices.ContainsFunc(known[historyPosition{c.TopicPartition(), c.Offset}], isOriginal) {
 			local.Commits = append(local.Commits, c)
 		}
@@ -236,4 +236,11 @@ func startOf(history *lag.CommitHistory) time.Time {
 		return history.Commits[n-1].At
 	}
 	return history.Now
+}
+
+// withinCopyDelay reports whether a commit in Kafka, at the time copied, may be the mirror's copy of one that the
+// sidecars received at the time original.
+func withinCopyDelay(original, copied time.Time) bool {
+	delay := copied.Sub(original)
+	return delay >= -lag.ClockSkew && delay <= timeline.MaxCopyDelay+lag.ClockSkew
 }

@@ -1,8 +1,6 @@
 package groups
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,7 +22,6 @@ func (p *undoPlan) print(c *subcommand.Invocation, id string, unknown []string) 
 	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n", phrase.Group(id), phrase.TimeArg(p.Time))
 	p.printSource(c)
 
-	p.warnOfUnreadHistory(c)
 	p.warnOfUnverifiedTopics(c)
 	if len(unknown) > 0 {
 		fmt.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n%s\n\n",
@@ -56,26 +53,6 @@ func (p *undoPlan) printSource(c *subcommand.Invocation) {
 			"the sidecars normally copy a commit within %s.\n\n", source, age, phrase.Escape(p.server.MirrorEvery))
 	default:
 		fmt.Fprintf(c.Stdout, "%s. %s.\nThey are the last that Kafka had received.\n\n", source, age)
-	}
-}
-
-// warnOfUnreadHistory warns if Kafka's history could not be read, and could have made the plan repeat fewer records.
-func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
-	if p.kafkaErr == nil || errors.Is(p.kafkaErr, errNotMirrored) {
-		return
-	}
-
-	// The messages about these partitions already include the error.
-	if len(p.Partitions(timeline.Unrecorded, timeline.InGap)) > 0 {
-		return
-	}
-	if errors.Is(p.kafkaErr, context.DeadlineExceeded) {
-		fmt.Fprint(c.Stderr, "Kafka may have later commits, but reading them takes longer; add --source kafka.\n\n")
-		return
-	}
-
-	if _, oldest := p.Ages(); oldest > time.Minute {
-		c.Warnf("Kafka may have later commits: %v\n\n", p.kafkaErr)
 	}
 }
 

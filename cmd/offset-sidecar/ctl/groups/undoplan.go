@@ -80,7 +80,7 @@ func planUndo(
 		return p, nil
 	}
 
-	// Kafka can only make a complete plan more exact, which is not worth a long wait.
+	// Kafka can only add a rewind that has left no other trace, which is too rare to be worth a long wait.
 	if p.IsComplete() {
 		_, oldest := p.Ages()
 		isExact := oldest <= lag.ClockSkew

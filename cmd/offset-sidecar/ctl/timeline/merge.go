@@ -1,9 +1,7 @@
 package timeline
 
 import (
-	"maps"
 	"slices"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -14,57 +12,66 @@ import (
 
 // readKafka chooses between Kafka's offset and the sidecars' in each partition.
 func (p *Plan) readKafka() {
-	// The commits get other times and topic ids below.
-	snapshot := *p.Kafka
-	snapshot.Commits = maps.Clone(snapshot.Commits)
-	p.Kafka = &snapshot
-
-	if !snapshot.LastDeletion.IsZero() {
-		p.LastDeletion = snapshot.LastDeletion
+	if !p.Kafka.LastDeletion.IsZero() {
+		p.LastDeletion = p.Kafka.LastDeletion
 	}
 	p.addMissingInKafka()
 
-	var isCopy map[group.Partition]bool
-	if p.Sidecars != nil {
-		p.backdateLateCopies()
-		p.lendTopicIDs()
-		isCopy = p.findCopies()
-	}
+	topicIDs, peaks := p.scanSidecars()
 	for partition, theirs := range p.Kafka.Commits {
+		// Older brokers store no topic id. Without one, an offset could be restored in a recreated topic.
+		if theirs.TopicID == nil {
+			theirs.TopicID = topicIDs[partition.Topic]
+		}
+
 		own := p.Offsets[partition]
-		if p.prefersKafka(own, theirs, isCopy[partition] || p.Kafka.clockIsBehind) {
-			p.useKafka(partition)
+		if p.prefersKafka(own, theirs, peaks[partition]) {
+			p.Offsets[partition] = PastOffset{Commit: theirs, Reason: InKafka}
 		} else {
-			p.useSidecars(partition)
+			p.Offsets[partition] = PastOffset{Commit: own.Commit, Reason: InSidecars}
 		}
 	}
 }
 
-// prefersKafka reports whether to restore theirs, Kafka's last commit up to the plan's time, rather than own, the
-// sidecars'. mayBeLater means that by the sidecars' clock, theirs may be after that time.
-func (p *Plan) prefersKafka(own PastOffset, theirs group.Commit, mayBeLater bool) bool {
-	switch {
-	case own.IsMissing():
-		return true
-	case rewinds(own.Commit, theirs):
-		// The rewind had not reached Kafka, whose offset would skip the records to replay.
-		return false
-	case own.Reason == InGap:
-		// Only Kafka knows what happened after the sidecars' entry.
-		return true
-	case p.Sidecars.Upstream:
-		// Kafka now keeps the group's offsets, so it wins unless it had yet to receive the sidecars' commit.
-		return theirs.Offset == own.Offset || theirs.At.After(own.At)
+// scanSidecars returns each topic's id at the plan's time, and each partition's highest offset up to then.
+func (p *Plan) scanSidecars() (topicIDs map[string][]byte, peaks map[group.Partition]int64) {
+	if p.Sidecars == nil {
+		return nil, nil
 	}
 
-	// The sidecars thin their history, so Kafka may have a commit that is closer to the time.
-	isCloser := theirs.Offset != own.Offset && theirs.At.Sub(own.At) > lag.ClockSkew
-	if !isCloser {
-		return false
+	topicIDs, peaks = map[string][]byte{}, map[group.Partition]int64{}
+	for _, c := range slices.Backward(p.Sidecars.Commits) {
+		if c.At.After(p.Time) {
+			continue
+		}
+		peaks[c.TopicPartition()] = max(peaks[c.TopicPartition()], c.Offset)
+		if c.TopicID != nil {
+			topicIDs[c.Topic] = c.TopicID
+		}
+	}
+	return topicIDs, peaks
+}
+
+// prefersKafka reports whether to restore theirs, Kafka's commit for the plan's time, rather than own, the sidecars'.
+// peak is the highest offset that the sidecars had had by then.
+func (p *Plan) prefersKafka(own PastOffset, theirs group.Commit, peak int64) bool {
+	if own.IsMissing() {
+		return true
 	}
 
-	// A commit from after the time is only safe if it is lower.
-	return !mayBeLater || rewinds(theirs, own.Commit)
+	// Where the sidecars' history covers the time, Kafka's can only reveal a rewind that they have not noticed.
+	lead := theirs.At.Sub(own.At)
+	isCovered := own.Reason == InSidecars && !p.Sidecars.Transactional
+	if isCovered {
+		return theirs.Offset < own.Offset && lead+p.Kafka.clock.behind > lag.ClockSkew
+	}
+
+	// Elsewhere Kafka's counts, unless it may be from before a rewind in the sidecars.
+	margin := p.Kafka.clock.ahead
+	if mayBeLateCopy := theirs.Offset <= peak; mayBeLateCopy {
+		margin += MaxCopyDelay + lag.ClockSkew
+	}
+	return theirs.Offset <= own.Offset || lead > margin
 }
 
 // addMissingInKafka handles the partitions in which Kafka's history has no commit up to the time.
@@ -74,7 +81,7 @@ func (p *Plan) addMissingInKafka() {
 
 	for partition, earliest := range p.Kafka.Missing {
 		past := p.Offsets[partition]
-		reachedKafkaLater := !p.Kafka.Compacted && !earliest.IsZero()
+		reachedKafkaLater := !p.Kafka.Compacted && earliest.After(p.Time.Add(p.Kafka.clock.ahead))
 		isNewPartition := sidecarsHadGroup && !past.At.IsZero() && !past.Imported
 		switch {
 		case past.Reason == InGap && reachedKafkaLater:
@@ -92,72 +99,4 @@ func (p *Plan) addMissingInKafka() {
 		}
 		p.Offsets[partition] = past
 	}
-}
-
-// rewinds reports whether c is lower than previous, and no earlier.
-func rewinds(c, previous group.Commit) bool {
-	return c.Offset < previous.Offset && !c.At.Before(previous.At)
-}
-
-// WithinCopyDelay reports whether a commit in Kafka, at the time copied, may be the mirror's copy of one that the
-// sidecars received at the time original.
-func WithinCopyDelay(original, copied time.Time) bool {
-	delay := copied.Sub(original)
-	return delay >= -lag.ClockSkew && delay <= MaxCopyDelay+lag.ClockSkew
-}
-
-// backdateLateCopies sets Kafka's copy of a rewound commit to the time of its original. A copy that arrived after the
-// rewind would otherwise look like new progress, and be restored.
-func (p *Plan) backdateLateCopies() {
-	for _, c := range p.Sidecars.Commits {
-		partition := c.TopicPartition()
-		theirs := p.Kafka.Commits[partition]
-		isCopy := theirs.Offset == c.Offset && WithinCopyDelay(c.At, theirs.At)
-		if isCopy && rewinds(p.Offsets[partition].Commit, c) {
-			theirs.At = c.At
-			p.Kafka.Commits[partition] = theirs
-		}
-	}
-}
-
-// findCopies returns the partitions whose commit in Kafka the sidecars have too. Their clock then decides its time,
-// however far the broker's is behind.
-func (p *Plan) findCopies() map[group.Partition]bool {
-	isCopy := map[group.Partition]bool{}
-	for _, c := range p.Sidecars.Commits {
-		theirs := p.Kafka.Commits[c.TopicPartition()]
-		if theirs.Offset == c.Offset && theirs.At.Sub(c.At) <= lag.ClockSkew {
-			isCopy[c.TopicPartition()] = true
-		}
-	}
-	return isCopy
-}
-
-// lendTopicIDs adds the sidecars' topic ids to Kafka's commits, because older brokers store none. Without an id, an
-// offset could be restored in a recreated topic.
-func (p *Plan) lendTopicIDs() {
-	// The commits are visited oldest first, so each topic ends up with the id that it had at the plan's time.
-	ids := map[string][]byte{}
-	for _, c := range slices.Backward(p.Sidecars.Commits) {
-		if c.TopicID != nil && !c.At.After(p.Time) {
-			ids[c.Topic] = c.TopicID
-		}
-	}
-
-	for partition, theirs := range p.Kafka.Commits {
-		if theirs.TopicID == nil {
-			theirs.TopicID = ids[partition.Topic]
-			p.Kafka.Commits[partition] = theirs
-		}
-	}
-}
-
-// useSidecars decides a partition in favour of the sidecars' entry, even if a gap follows it.
-func (p *Plan) useSidecars(partition group.Partition) {
-	p.Offsets[partition] = PastOffset{Commit: p.Offsets[partition].Commit, Reason: InSidecars}
-}
-
-// useKafka decides a partition in favour of Kafka's commit.
-func (p *Plan) useKafka(partition group.Partition) {
-	p.Offsets[partition] = PastOffset{Commit: p.Kafka.Commits[partition], Reason: InKafka}
 }

@@ -15,8 +15,8 @@ type UndoOptions struct {
 	IgnoreGaps bool
 }
 
-// Plan is a group's offsets at some time. Each comes from the first history that covers the time in its partition,
-// the sidecars' before Kafka's, unless the other has a later rewind or Kafka's has a closer commit.
+// Plan is a group's offsets at some time. Where the sidecars' history covers the time, Kafka's may only lower an
+// offset. Elsewhere, Kafka's decides.
 type Plan struct {
 	Histories
 	Time    time.Time
@@ -159,7 +159,7 @@ func (p *Plan) Ages() (newest, oldest time.Duration) {
 	var all []time.Duration
 	for _, past := range p.Offsets {
 		if past.IsRestorable() {
-			all = append(all, p.Time.Sub(past.At))
+			all = append(all, max(0, p.Time.Sub(past.At)))
 		}
 	}
 	if len(all) == 0 {

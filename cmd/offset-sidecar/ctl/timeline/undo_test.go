@@ -2,7 +2,6 @@ package timeline
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -105,26 +104,25 @@ func TestUndoTakesKafkasHistoryOnlyIfItKnowsMore(t *testing.T) {
 		"the same":                {commits{{0, 5, 50}}, commits{{0, 5, 55}}, nil, "0:5"},
 		"lost disk":               {commits{{0, 9, 150}}, commits{{0, 5, 50}}, nil, "0:5"},
 		"old tombstone":           {commits{{0, 9, 90}}, commits{{0, 5, 50}, {1, -1, 10}}, nil, "0:9"},
-		"thinned":                 {commits{{0, 9, 150}, {0, 2, 20}}, commits{{0, 5, 90}}, nil, "0:5"},
+		"thinned":                 {commits{{0, 9, 150}, {0, 2, 20}}, commits{{0, 5, 90}}, nil, "0:2"},
 		"mirror lags":             {commits{{0, 9, 90}}, commits{{0, 5, 91}}, nil, "0:9"},
 		"Kafka's clock is behind": {commits{{0, 9, 101}, {0, 5, 50}}, commits{{0, 9, 100}}, nil, "0:5"},
-		"one partition compacted": {commits{{0, 2, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, nil, "0:5 1:2"},
+		"one partition compacted": {commits{{0, 2, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, nil, "0:2 1:2"},
 		"before the handover":     {commits{{0, 5, 120}, {0, 2, 20}}, commits{{0, 9, 150}}, handedOver, "0:2"},
 		"transaction not copied":  {commits{{0, 9, 101}, {0, 5, 99}}, commits{{0, 9, 100}}, transactional, "0:9"},
 	}.check(t)
 }
 
-func TestUndoSkipsNothingIfTheBrokersClockIsBehind(t *testing.T) {
-	thinned := commits{{0, 9, 150}, {0, 8, 140}, {0, 2, 20}}
+func TestUndoSkipsNothingIfTheBrokersClockIsOff(t *testing.T) {
+	gap := commits{{0, 12, 190}, {0, 11, 180, imported}, {0, 2, 20}}
+	rewound := commits{{0, 9, 150}, {0, 3, 85}, {0, 50, 80}}
 	undoCases{
-		"the clocks agree":       {thinned, commits{{0, 9, 152}, {0, 5, 95}}, nil, "0:5"},
-		"a copy is early":        {thinned, commits{{0, 9, 140}, {0, 5, 95}}, nil, "0:2"},
-		"a thinned one is early": {commits{{0, 9, 150}, {0, 6, 140}, {0, 2, 20}}, commits{{0, 7, 135}, {0, 5, 95}}, nil, "0:2"},
-		"in another partition":   {commits{{1, 9, 150}, {0, 9, 150}, {1, 2, 20}, {0, 2, 20}}, commits{{1, 9, 140}, {0, 5, 95}}, nil, "0:2 1:2"},
-		"below an older peak":    {append(slices.Clone(thinned), [4]int64{0, 50, 10}), commits{{0, 9, 140}, {0, 5, 95}}, nil, "0:2"},
-		"a rewind still wins":    {thinned, commits{{0, 9, 140}, {0, 1, 95}}, nil, "0:1"},
-		"read again later":       {append(commits{{0, 9, 190}, {0, 3, 160}}, thinned...), commits{{0, 9, 152}, {0, 5, 95}}, nil, "0:5"},
-		"imported later":         {append(commits{{0, 12, 190, imported}}, thinned...), commits{{0, 12, 170}, {0, 5, 95}}, nil, "0:5"},
+		"the clocks agree":  {gap, commits{{0, 12, 192}, {0, 7, 95}, {0, 5, 60}}, nil, "0:7"},
+		"behind":            {gap, commits{{0, 12, 160}, {0, 7, 95}, {0, 5, 60}}, nil, "0:5"},
+		"behind, compacted": {gap, commits{{0, 12, 160}, {0, 7, 95}}, nil, "t-0"},
+		"behind, rewound":   {gap, commits{{0, 12, 160}, {0, 7, 95}, {0, 1, 68}, {0, 5, 60}}, nil, "0:1"},
+		"ahead, rewound":    {gap, commits{{0, 12, 220}, {0, 1, 125}, {0, 7, 95}}, nil, "0:1"},
+		"ahead, covered":    {rewound, commits{{0, 49, 98}}, nil, "0:3"},
 	}.check(t)
 }
 
@@ -137,6 +135,7 @@ func TestUndoNeverRestoresAnOffsetThatHadBeenRewound(t *testing.T) {
 		"each has a rewind":       {commits{{1, 1, 90}, {0, 9, 20}}, commits{{0, 5, 90}, {1, 5, 50}}, nil, "0:5 1:1"},
 		"before a handover":       {commits{{0, 1, 90}}, commits{{0, 1, 110}, {0, 5, 50}}, handedOver, "0:1"},
 		"late copy":               {commits{{0, 1, 90}, {0, 9, 89}}, commits{{0, 9, 92}}, nil, "0:1"},
+		"late copy, gap":          {commits{{0, 4, 150, imported}, {0, 1, 90}, {0, 9, 89}}, commits{{0, 9, 92}}, nil, "0:1"},
 		"late copy, handover":     {commits{{0, 1, 90}, {0, 9, 89}}, commits{{0, 9, 92}}, handedOver, "0:1"},
 	}.check(t)
 }
@@ -187,7 +186,7 @@ func TestUndoSuspectsGapsInHistoriesOfOlderVersions(t *testing.T) {
 
 // Without its id, an offset would be restored in a recreated topic.
 func TestKafkasPlanKeepsTheSidecarsTopicIDs(t *testing.T) {
-	plan := planOf(commits{{0, 1, 150}, {0, 2, 20}}, commits{{0, 5, 90}, {1, 5, 90}}, func(h *Histories) {
+	plan := planOf(commits{{0, 1, 150}, {0, 7, 20}}, commits{{0, 5, 90}, {1, 5, 90}}, func(h *Histories) {
 		h.Sidecars.Commits[0].TopicID = []byte("new")
 		h.Sidecars.Commits[1].TopicID = []byte("old")
 	})
@@ -201,8 +200,8 @@ func TestKafkasPlanKeepsTheSidecarsTopicIDs(t *testing.T) {
 func TestNewPartitionIsNotTakenForACompactedOne(t *testing.T) {
 	kafka := commits{{1, 7, 150}, {0, 5, 90}}
 	undoCases{
-		"new":           {commits{{1, 7, 150}, {0, 2, 20}}, kafka, nil, "0:5"},
+		"new":           {commits{{1, 7, 150}, {0, 2, 20}}, kafka, nil, "0:2"},
 		"short history": {commits{{1, 7, 150}, {0, 2, 120}}, kafka, nil, "0:5 t-1"},
-		"imported":      {commits{{1, 7, 150, imported}, {0, 2, 20}}, kafka, nil, "0:5 t-1"},
+		"imported":      {commits{{1, 7, 150, imported}, {0, 2, 20}}, kafka, nil, "0:2 t-1"},
 	}.check(t)
 }
