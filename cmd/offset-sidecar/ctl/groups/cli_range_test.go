@@ -63,7 +63,7 @@ func TestWrittenRangeHasLateRecordsAndUncommittedPartitions(t *testing.T) {
 	})
 }
 
-func TestProcessedRangeRoundsOutwardAndCoversRewinds(t *testing.T) {
+func TestProcessedRangeCoversRewindsAndEndsWithWhatWasWritten(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		upstream, sidecar := startUnmirrored(t)
@@ -80,9 +80,9 @@ func TestProcessedRangeRoundsOutwardAndCoversRewinds(t *testing.T) {
 		produceAged(t, upstream, 0, -10, -10)
 		g.commitEach(sidecar, 12)
 
-		g.expectRange(between(at3, at5), exit.OK, "t-0:3-6")
-		g.expectRange(between(at5, rewound), exit.OK, "t-0:1-8")
-		g.expectRange(between(beforeFirst, at3), exit.OK, "t-0:0-4", "starts with the oldest record")
+		g.expectRange(between(at3, at5), exit.OK, "t-0:3-10")
+		g.expectRange(between(at5, rewound), exit.OK, "t-0:1-10")
+		g.expectRange(between(beforeFirst, at3), exit.OK, "t-0:0-10", "starts with the oldest record")
 		g.expect("range g "+between("1h", beforeFirst), exit.Failed, "earliest time", "--written")
 
 		// The next commit has only records that were written after the window.
@@ -93,7 +93,8 @@ func TestProcessedRangeRoundsOutwardAndCoversRewinds(t *testing.T) {
 		if _, err := kadm.NewClient(cmdtest.Client(t, upstream)).DeleteRecords(t.Context(), expired); err != nil {
 			t.Fatal(err)
 		}
-		g.expectRange(between(at3, at5), exit.Partial, "t-0:5-6", "deleted offsets 3 to 4")
+		g.expectRange(between(at3, at5), exit.Partial, "t-0:5-10", "deleted offsets 3 to 4")
+		g.expectRange("--written --topic t:0 --from 1h --bootstrap "+sidecar, exit.Partial, "t-0:5-10", "Kafka has deleted")
 	})
 }
 
@@ -187,9 +188,39 @@ func TestProcessedRangeCountsWhatWasWrittenButNotCommitted(t *testing.T) {
 		behind := g.commitEach(sidecar, 3)
 		time.Sleep(time.Minute)
 		g.commitEach(sidecar, 4)
-		g.expectRange(args+" --to "+behind, exit.OK, "t-0:2-4", "warning: the file lacks 6 records in 1 partition", "worker pool")
+		g.expectRange(args+" --to "+behind, exit.OK, "t-0:2-4", "it lacks 6 records in 1 partition", "when its consumers start")
 
 		caughtUp := g.commitEach(sidecar, 10)
 		cmdtest.AssertLacks(t, g.expect("range g "+args+" --to "+caughtUp, exit.OK), "warning")
+	})
+}
+
+func TestProcessedRangeOfARunningPoolIsIncompleteUntilItCommits(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startCommittingGroup(t)
+		g.expect("pause g --execute", exit.OK)
+		g.expect("seek g --topic t:0 --to 2 --live --execute", exit.OK)
+		args := "--processed --topic t:0 --from " + moment()
+		produceAged(t, g.upstream, 0, 0, 0, 0)
+		args += " --to " + moment()
+		g.expect("seek g --topic t:0 --to 3 --live --execute", exit.OK)
+		g.expectRange(args, exit.Partial, "t-0:2-3", "it lacks 10 records in 1 partition", "worker pool")
+
+		g.expect("seek g --topic t:0 --to 13 --live --execute", exit.OK)
+		g.expectRange(args, exit.OK, "t-0:2-13")
+	})
+}
+
+func TestWrittenRangeOfABusyPartitionHasTheMinutesThatWereNotSearched(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		broker := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
+		epoch := time.Now().Add(-time.Hour)
+		produceTimed(t, broker, 160_000, func(offset int) (time.Time, bool) {
+			return epoch.Add(time.Duration(offset) * 2 * time.Millisecond), true
+		})
+		args := "--written --topic t:0 --from 2h --to " + epoch.Add(time.Second).Format(time.RFC3339Nano)
+		(&liveGroup{t: t}).expectRange(args+" --bootstrap "+broker, exit.OK, "t-0:0-150501", "five minutes after the window")
 	})
 }

@@ -2,6 +2,7 @@ package groups
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -20,8 +21,8 @@ import (
 
 func rangeCommand(p *subcommand.Program) *cli.Command {
 	flags := []cli.Flag{
-		&cli.BoolFlag{Name: "processed", Usage: "select what the group consumed between the times, " +
-			"rounded outward to its commits"},
+		&cli.BoolFlag{Name: "processed", Usage: "select what the group may have consumed between the times, " +
+			"and has committed since"},
 		&cli.BoolFlag{Name: "written", Usage: "select the records with a timestamp between the times"},
 		&cli.BoolFlag{Name: "backlog", Usage: "select what the group has not committed yet, for a Job by key; needs no times"},
 		&cli.DurationFlag{Name: "wait", Usage: "with --backlog, first wait up to `TIME` for the group's consumers to stop"},
@@ -32,7 +33,8 @@ func rangeCommand(p *subcommand.Program) *cli.Command {
 		"print a range file for 'backfill', with a group's backlog, or the records that were processed or written between two times",
 		groupsRange, flags, limitFlags(), sourceFlag, addressFlags())
 	cmd.Description = "If the range of any partition cannot be found, no file is printed.\n" +
-		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 the file lacks processed records that Kafka has deleted."
+		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 the file may lack records " +
+		"that Kafka has deleted, or that the running group has not committed yet."
 	return cmd
 }
 
@@ -75,8 +77,8 @@ type rangeResult struct {
 	warnings      offsets.Skipped
 	// uncommitted has the offsets that were written by the window's end, but are after the processed ranges.
 	uncommitted rangefile.Ranges
-	// awaitsCommit is set if the group's next commit could change the result.
-	awaitsCommit bool
+	// hasMembers is set if the group's consumers may still commit those.
+	hasMembers bool
 }
 
 // groupsRange implements 'groups range'.
@@ -139,15 +141,9 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 		return err
 	}
 
+	q.addUncommitted(result)
 	if len(result.warnings) > 0 {
 		fmt.Fprintln(c.Stderr, result.warnings.List("warning:"))
-	}
-	if len(result.uncommitted) > 0 {
-		phrase.Fprintf(c.Stderr, "warning: the file lacks %s that had been written by %s, because the group "+
-			"had not committed them. That is right for a consumer that was behind. But one that processes records in "+
-			"parallel, as a worker pool does, commits only up to its oldest unfinished record, and may have processed "+
-			"them. For such a consumer, use --written, or a later --to.\n",
-			describeRanges(result.uncommitted), phrase.TimeArg(q.To))
 	}
 	if file.Ranges.Count() == 0 {
 		phrase.Fprintf(c.Stderr, "The file has no ranges: Kafka has no records that were %s.\n", note)
@@ -157,9 +153,25 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 	}
 
 	if len(result.lost) > 0 {
-		return exit.PartialError(result.lost.List("the file is incomplete:"))
+		return exit.PartialError(result.lost.List("the file may be incomplete:"))
 	}
 	return nil
+}
+
+// addUncommitted reports the records that were written by the window's end, and that the group has not committed.
+func (q *rangeQuery) addUncommitted(result *rangeResult) {
+	if len(result.uncommitted) == 0 {
+		return
+	}
+
+	what := "it lacks " + describeRanges(result.uncommitted) + " that the group has not committed"
+	if !result.hasMembers {
+		result.warnings.Add("the file", errors.New(what+"; the group reads them when its consumers start"))
+		return
+	}
+	result.lost.Add("the file", fmt.Errorf("%s, although they were written by %s. That is right for a consumer that is "+
+		"behind. One that works in parallel, as a worker pool does, may have processed them: "+
+		"run this command again after it has committed them", what, phrase.TimeArg(q.To)))
 }
 
 // positionOf returns a partition of the group in the form that [skipped] takes.
@@ -223,9 +235,6 @@ func (q *rangeQuery) eachLog(
 // addRemarks puts into words what limits the accuracy of a partition's range.
 func (q *rangeQuery) addRemarks(result *rangeResult, p group.Partition, r *timeline.Range) {
 	at := q.positionOf(p)
-	if r.MayBeCut {
-		result.warnings.AddPartition(at, "Kafka has deleted all records before the window, and possibly some in it")
-	}
 	if r.LackedOffset {
 		result.warnings.AddPartition(at, "the group had no offset during some of the window, "+
 			"so the range starts with the oldest record")
@@ -238,11 +247,14 @@ func (q *rangeQuery) addRemarks(result *rangeResult, p group.Partition, r *timel
 		result.warnings.AddPartition(at, "the range starts too early, at offset %d: "+
 			"that record's timestamp is ahead of those that follow it, so most of them are older than the window", r.Start)
 	}
-	if r.LacksLaterCommit {
-		result.warnings.AddPartition(at, "no later commit shows how far the group had read, "+
-			"so the range has all that was written by %s", phrase.TimeArg(q.To))
+	if r.EndsLate {
+		result.warnings.AddPartition(at, "the range includes the five minutes after the window, "+
+			"which have too many records to search for late ones")
 	}
 
+	if r.MayBeCut {
+		result.lost.AddPartition(at, "Kafka has deleted the oldest records, which may include some of the window")
+	}
 	if !r.Deleted.IsEmpty() {
 		result.lost.AddPartition(at, "Kafka has deleted offsets %d to %d", r.Deleted.Start, r.Deleted.Stop-1)
 	}
@@ -250,5 +262,4 @@ func (q *rangeQuery) addRemarks(result *rangeResult, p group.Partition, r *timel
 		result.uncommitted = append(result.uncommitted,
 			rangefile.Range{Topic: p.Topic, Partition: p.Index, Start: r.Uncommitted.Start, Stop: r.Uncommitted.Stop})
 	}
-	result.awaitsCommit = result.awaitsCommit || r.AwaitsCommit
 }

@@ -7,8 +7,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -46,7 +44,7 @@ func (q *rangeQuery) readWindowHistory(ctx context.Context) (*windowHistory, err
 	if usesKafka && plan.kafkaErr == nil {
 		read = q.kafkaCommits(ctx, plan.Sidecars)
 	}
-	consumption, err := timeline.ReadConsumption(plan.Histories, q.Window, read, q.copyDelay(plan, members))
+	consumption, err := timeline.ReadConsumption(plan.Histories, q.Window, read)
 	if consumption == nil {
 		return nil, err
 	}
@@ -65,15 +63,4 @@ func (q *rangeQuery) kafkaCommits(ctx context.Context, local *lag.CommitHistory)
 			})
 		})
 	}
-}
-
-// copyDelay returns how much later than the consumer's request Kafka may have received a commit.
-func (q *rangeQuery) copyDelay(plan *undoPlan, members []remote.Member) time.Duration {
-	ignoresSidecars := q.source == sourceKafka && plan.server.Kind != sidecars.Broker
-	isMirrored := plan.Sidecars != nil || ignoresSidecars || len(remote.ClaimingClusters(members)) > 0
-	if !isMirrored {
-		return 0
-	}
-	configured, _ := time.ParseDuration(plan.server.MirrorEvery)
-	return max(configured, timeline.MaxCopyDelay) + lag.ClockSkew
 }

@@ -11,10 +11,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// nextCommitWait is how long after the window's end the command waits for a commit that ends the range. Most clients
-// commit every five seconds.
-const nextCommitWait = 11 * time.Second
-
 const writtenHint = "--written selects records by their timestamps, and needs no history"
 
 // findProcessed implements --processed.
@@ -26,9 +22,9 @@ func (q *rangeQuery) findProcessed(ctx context.Context) (*rangeResult, error) {
 	}
 
 	for {
-		isRecent := time.Since(q.To) < nextCommitWait
+		isRecent := time.Since(q.To) < timeline.CommitDelay
 		result, err := q.readProcessed(ctx)
-		if err != nil || !result.awaitsCommit || !isRecent {
+		if err != nil || len(result.uncommitted) == 0 || !isRecent {
 			return result, err
 		}
 
@@ -36,7 +32,7 @@ func (q *rangeQuery) findProcessed(ctx context.Context) (*rangeResult, error) {
 		select {
 		case <-ctx.Done():
 			return nil, errors.New("interrupted")
-		case <-time.After(nextCommitWait / 3):
+		case <-time.After(timeline.CommitDelay / 3):
 		}
 	}
 }
@@ -60,7 +56,7 @@ func (q *rangeQuery) readProcessed(ctx context.Context) (*rangeResult, error) {
 		return nil, err
 	}
 
-	result := &rangeResult{}
+	result := &rangeResult{hasMembers: h.hasMembers}
 	for _, t := range q.topics.unmatched(partitions) {
 		result.warnings.Add("the group has no commits for "+topicText(t), errors.New("is that the right group?"))
 	}
@@ -70,7 +66,7 @@ func (q *rangeQuery) readProcessed(ctx context.Context) (*rangeResult, error) {
 		}
 	}
 	return result, q.eachLog(ctx, topics, result, func(log *timeline.Log) (timeline.Range, error) {
-		r, err := h.Processed(log, h.hasMembers)
+		r, err := h.Processed(log)
 		if errors.Is(err, timeline.ErrUncovered) {
 			err = h.uncoveredError(q.source)
 		}

@@ -15,8 +15,17 @@ import (
 func (q *rangeQuery) listWindowLogs(
 	ctx context.Context, topics []string,
 ) (func(group.Partition) (*timeline.Log, error), error) {
-	timestamps := []int64{remote.LogStart, remote.LogEnd, max(0, q.From.UnixMilli()), max(0, q.To.UnixMilli()+1)}
+	placesIn := func(log *timeline.Log) (timestamps []int64, places []*int64) {
+		timestamps, places = []int64{remote.LogStart, remote.LogEnd}, []*int64{&log.Start, &log.End}
+		for t, place := range log.Lookups(q.Window) {
+			timestamps = append(timestamps, max(0, t.UnixMilli()))
+			places = append(places, place)
+		}
+		return timestamps, places
+	}
+
 	var lookups []remote.OffsetLookup
+	timestamps, _ := placesIn(&timeline.Log{})
 	for _, timestamp := range timestamps {
 		lookup, err := q.client.Kafka.ListOffsets(ctx, timestamp, topics...)
 		if err != nil {
@@ -27,8 +36,9 @@ func (q *rangeQuery) listWindowLogs(
 
 	return func(p group.Partition) (log *timeline.Log, err error) {
 		log = &timeline.Log{Partition: p, Read: q.pagesOf(ctx, p)}
-		for i, offset := range []*int64{&log.Start, &log.End, &log.FirstInside, &log.FirstAfter} {
-			*offset, err = lookups[i](p.Topic, p.Index)
+		_, places := placesIn(log)
+		for i, place := range places {
+			*place, err = lookups[i](p.Topic, p.Index)
 			if err != nil {
 				return nil, err
 			}

@@ -11,9 +11,6 @@ import (
 // clockError is how far the broker's clock may be from the sidecars'. It is zero unless the histories show otherwise.
 type clockError struct{ behind, ahead time.Duration }
 
-// widen returns the times by the broker's clock that a window may stand for.
-func (e clockError) widen(w Window) Window { return Window{w.From.Add(-e.behind), w.To.Add(e.ahead)} }
-
 // copyFinder pairs each of the sidecars' commits with the nearest one of the same offset in Kafka's history.
 type copyFinder struct {
 	originals map[position][]*original

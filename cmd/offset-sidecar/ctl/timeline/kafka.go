@@ -39,7 +39,7 @@ func ReadKafka(read SnapshotFunc, sidecars *lag.CommitHistory, then time.Time) (
 		return snapshot, err
 	}
 
-	possible := clock.widen(Window{then, then})
+	possible := Window{then.Add(-clock.behind), then.Add(clock.ahead)}
 	lowest := map[group.Partition]group.Commit{}
 	snapshot, err = read(possible.From, func(c group.Commit) {
 		known, exists := lowest[c.TopicPartition()]

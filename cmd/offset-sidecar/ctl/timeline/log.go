@@ -2,7 +2,7 @@ package timeline
 
 import (
 	"fmt"
-	"slices"
+	"iter"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -10,10 +10,15 @@ import (
 )
 
 // Timestamps come from the producers, and need not ascend. So the brokers' lookups by time only say where to start
-// reading. A search continues until a whole page is later than the window.
+// reading.
 const (
+	// maxLateness is how long after its timestamp a record may be written.
+	maxLateness = 5 * time.Minute
+
 	pageRecords = 1000
 	maxPages    = 100
+	// A search ends at a page in which at most one record in strayRatio is older than the rest, as retried ones are.
+	strayRatio = 20
 )
 
 var errSearchTooLong = fmt.Errorf("the timestamps are out of order in more than %s",
@@ -43,12 +48,22 @@ type Log struct {
 	// TopicID is nil if the broker has none.
 	TopicID    []byte
 	Start, End int64
-	// FirstInside is the first offset with a timestamp from the window's start on, and FirstAfter the first with one
-	// after its end. Without such a record, they are the end of the log.
-	FirstInside, FirstAfter int64
+	// These are the first offsets with a timestamp from maxLateness before the window on, from its start on, after its
+	// end, and maxLateness after that. See [Log.Lookups].
+	firstNear, firstInside, firstAfter, firstWellAfter int64
 
 	// Read returns the first records from an offset on. With an error, it returns those that it has read.
 	Read func(Query) (Page, error)
+}
+
+// Lookups yields the times whose first offset the caller must look up, each with the place to store it. If no record is
+// that new, the offset is the end of the log.
+func (l *Log) Lookups(w Window) iter.Seq2[time.Time, *int64] {
+	after := w.To.Add(time.Millisecond)
+	return func(yield func(time.Time, *int64) bool) {
+		_ = yield(w.From.Add(-maxLateness), &l.firstNear) && yield(w.From, &l.firstInside) &&
+			yield(after, &l.firstAfter) && yield(after.Add(maxLateness), &l.firstWellAfter)
+	}
 }
 
 // Query selects the records of a Page.
@@ -70,92 +85,52 @@ type Record struct {
 	Time   time.Time
 }
 
-// Range is the offsets that a window stands for in one partition, and what limits their accuracy.
-type Range struct {
-	Span
+// search returns the offsets from the first record with a timestamp in w to the last. It reads on until the timestamps
+// are past until. w must not end before the log's window.
+func (l *Log) search(w Window, until time.Time) (r Range) {
+	r.Span = Span{Start: l.firstInside, Stop: min(l.firstAfter, l.End)}
+	next := l.firstAfter
+	for pages := 0; next < l.End; pages++ {
+		if pages == maxPages {
+			return l.giveUp(r, next)
+		}
 
-	// Deleted has offsets that belong to the range, but that Kafka has deleted.
-	Deleted Span
-	// MayBeCut is set if Kafka may have deleted some, and it is unknown which.
-	MayBeCut bool
-	// Uncommitted has the offsets after the range that were written by the window's end.
-	Uncommitted Span
-	// AwaitsCommit is set if the group's next commit could change the range.
-	AwaitsCommit bool
-
-	// LackedOffset is set if the range starts with the oldest record, because the group had no offset.
-	LackedOffset bool
-	// StartsEarly is set if the first record's timestamp is ahead of those that follow it.
-	StartsEarly bool
-	// LacksLaterCommit is set if the range has all that was written, because no commit shows how far the group had read.
-	LacksLaterCommit bool
-	// SearchErr is why the window's end was not found, so that the range extends to the end of the log.
-	SearchErr error
-}
-
-// Written returns the range of the records with a timestamp in a window.
-func Written(log *Log, w Window) Range {
-	r := Range{MayBeCut: log.Start > 0 && log.FirstInside == log.Start}
-	r.Span, r.SearchErr = log.search(w, log.End)
-	if r.SearchErr != nil {
-		r.Stop = log.End
+		page, err := l.Read(Query{Offset: next, Count: int(min(pageRecords, l.End-next))})
+		for _, record := range page.Records {
+			if record.Offset < l.End && w.includes(record.Time) {
+				r.extendTo(record.Offset)
+			}
+		}
+		if err != nil {
+			return Range{Span: Span{r.Start, l.End}, SearchErr: err}
+		}
+		if page.countUntil(until) <= len(page.Records)/strayRatio {
+			break
+		}
+		next = page.Next
 	}
-	r.StartsEarly = !r.IsEmpty() && log.isAmongOlder(r.Start, w.From)
 	return r
 }
 
-// isAmongOlder reports whether most records from an offset on are older than t.
-func (l *Log) isAmongOlder(offset int64, t time.Time) bool {
-	// A page that cannot be read shows nothing, and the range is still complete.
-	page, _ := l.Read(Query{Offset: offset, Count: pageRecords})
-	return mostlyBefore(page.Records, t)
+// giveUp widens a range by all that a search has yet to read, from the offset next on.
+func (l *Log) giveUp(r Range, next int64) Range {
+	if r.IsEmpty() {
+		r.Start = next
+	}
+
+	// In a busy partition, the broker's lookup says where late records end. One timestamp from the future spoils it.
+	if next < l.firstWellAfter {
+		return Range{Span: Span{r.Start, min(l.firstWellAfter, l.End)}, EndsLate: true}
+	}
+	return Range{Span: Span{r.Start, l.End}, SearchErr: errSearchTooLong}
 }
 
-// search returns the offsets from the first record with a timestamp in w to the last, up to limit. w must not end
-// before the log's window. With an error, the result is how far the search has come.
-func (l *Log) search(w Window, limit int64) (Span, error) {
-	found := Span{Start: l.FirstInside, Stop: min(l.FirstAfter, limit)}
-	next := l.FirstAfter
-	var isMostlyLater bool
-	for range maxPages {
-		if next >= limit {
-			return found, nil
-		}
-		count := int(min(pageRecords, limit-next))
-		page, err := l.Read(Query{Offset: next, Count: count})
-
-		for _, r := range page.Records {
-			if r.Offset < limit && w.includes(r.Time) {
-				found.extendTo(r.Offset)
-			}
-		}
-
-		isNotLater := func(r Record) bool { return !r.Time.After(w.To) }
-		if err != nil || !slices.ContainsFunc(page.Records, isNotLater) {
-			return found, err
-		}
-		isMostlyLater = found.Stop <= next && !mostlyBefore(page.Records, w.From)
-		next = page.Next
-	}
-
-	// The last page is past the window. A few old records in it, such as retried ones, do not make the result incomplete.
-	if isMostlyLater {
-		return found, nil
-	}
-
-	// Nothing before this offset belongs to the window.
-	if found.IsEmpty() {
-		found = Span{Start: next, Stop: next}
-	}
-	return found, errSearchTooLong
-}
-
-func mostlyBefore(records []Record, t time.Time) bool {
-	older := 0
-	for _, r := range records {
-		if r.Time.Before(t) {
-			older++
+// countUntil returns how many records have a timestamp up to t.
+func (p *Page) countUntil(t time.Time) (n int) {
+	for _, r := range p.Records {
+		if !r.Time.After(t) {
+			n++
 		}
 	}
-	return older > len(records)/2
+	return n
 }
