@@ -18,6 +18,8 @@ type Commit struct {
 	// Imported is set if the sidecars found this offset upstream. They do not know what happened there since the
 	// partition's previous commit.
 	Imported bool `json:"imported,omitempty"`
+	// StartOfLog is set if the client committed -2, which stands for the oldest record. The offset is then 0.
+	StartOfLog bool `json:"start_of_log,omitempty"`
 	// WithoutMembers is set if the offset jumped while the group had no members. See [Jumps].
 	WithoutMembers bool `json:"without_members,omitempty"`
 	// FromEvent is set if only a seek's event shows this offset. The log lacks it, so it is unknown how long it lasted.
@@ -41,6 +43,10 @@ func ReadCommit(id string, r Record) (c Commit, ok bool) {
 
 	o, ok := decodeOffset(r.Value)
 	c.Offset = o.offset
+	if o.offset == StartOfLog {
+		c.Offset = 0
+		c.StartOfLog = true
+	}
 	c.At = time.UnixMilli(o.committedAt)
 	c.Metadata = string(o.metadata)
 	c.Imported = o.followsGap()

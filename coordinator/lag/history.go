@@ -164,7 +164,7 @@ func samplePartition(at TopicPartition, commits []group.Commit, times []time.Tim
 		for next < len(commits) && !commits[next].At.After(sampleTime) {
 			next++
 		}
-		if next == 0 || commits[next-1].Offset < 0 || commits[next-1].FromEvent {
+		if next == 0 || commits[next-1].Offset < 0 || commits[next-1].FromEvent || commits[next-1].StartOfLog {
 			continue
 		}
 

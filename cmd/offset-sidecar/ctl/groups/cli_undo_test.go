@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // startIdleGroup starts a sidecar with the default settings. Its broker hides Kafka's history, and has the topics t, u
@@ -226,5 +227,25 @@ func TestCloneFailsWhereDestinationKeepsItsOwnOffset(t *testing.T) {
 
 		g.expect("clone g green --execute", exit.Partial, "green in t-1: keeps its own offset", "groups delete")
 		g.expectOffsets("g,t,0,3 green,t,0,3 green,t,1,9")
+	})
+}
+
+// kafkajs commits -2 for the start of the log.
+func TestUndoRestoresACommittedStartOfTheLog(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startIdleGroup(t)
+		expired := kadm.Offsets{}
+		expired.AddOffset("t", 1, 4, -1)
+		if _, err := kadm.NewClient(cmdtest.Client(t, g.upstream)).DeleteRecords(t.Context(), expired); err != nil {
+			t.Fatal(err)
+		}
+		cmdtest.Commit(t, g.sidecar, "t", -2, "g")
+		then := moment()
+		g.commitEach(g.sidecar, 7)
+
+		g.expect("undo g --execute --to "+then, exit.OK, "1 offset changed and verified, 1 already correct")
+		g.expectOffsets("g,t,0,0 g,t,1,4")
+		cmdtest.AssertLacks(t, g.expect("history g", exit.OK), "deleted")
 	})
 }

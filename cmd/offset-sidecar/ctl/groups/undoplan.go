@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsetslog"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -63,6 +64,7 @@ func planUndo(
 		local.Filter(time.Time{}, q.topics...)
 		h.IsPrivate = hasPrivateOffsets(server.Mode, local)
 		h.NeverImports = server.Mode == ownership.Off.String()
+		unresolveStarts(ctx, client.Kafka, &h)
 	}
 
 	p := &undoPlan{hasOffsets: len(current) > 0, server: server}
@@ -96,6 +98,25 @@ func planUndo(
 	}
 	p.kafkaErr = addKafkaHistory(ctx, c, client, q, p)
 	return p, nil
+}
+
+// unresolveStarts sets the current offsets that stand for the start of the log to 0, as the sidecars' history has them.
+// They would otherwise seem to have been moved in Kafka.
+func unresolveStarts(ctx context.Context, k *remote.Kafka, h *timeline.Histories) {
+	var starts []group.Offset
+	for _, c := range h.Sidecars.AsOf(h.Sidecars.Now) {
+		if c.StartOfLog {
+			starts = append(starts, group.Offset{Partition: c.TopicPartition(), Offset: group.StartOfLog})
+		}
+	}
+
+	// After an error, those partitions have a gap.
+	_ = k.ResolveStarts(ctx, starts)
+	for _, start := range starts {
+		if h.CurrentOffset(start.Partition) == start.Offset {
+			h.Current[start.Partition] = 0
+		}
+	}
 }
 
 // addKafkaHistory reads Kafka's history and merges it into the plan.
