@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // An event says who changed a group, and why. Seeks, pauses and resumes get theirs when they are executed. Other changes
@@ -26,6 +28,17 @@ type Author struct {
 	Reason string `json:"reason,omitempty"` // their --reason
 	// Command is undo, import or clone, if that subcommand has made a seek or a reset.
 	Command string `json:"command,omitempty"`
+}
+
+// Attribution returns text such as ` by ann ("bad deploy")` to end a phrase with, or "". It is safe for a terminal.
+func (a Author) Attribution() (text string) {
+	if a.User != "" {
+		text = " by " + phrase.Escape(a.User)
+	}
+	if a.Reason != "" {
+		text += ` ("` + phrase.Escape(a.Reason) + `")`
+	}
+	return text
 }
 
 func (a Author) isValid() bool {

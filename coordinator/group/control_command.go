@@ -54,6 +54,8 @@ type Target struct {
 	Partition int32  `json:"partition"`          // the partition's number; -1 for all
 	Offset    int64  `json:"offset,omitempty"`   // the new offset, for a seek or a reset
 	Metadata  string `json:"metadata,omitempty"` // its metadata, for a seek
+	// Skipped is how many offsets a reset has moved the group forward.
+	Skipped int64 `json:"skipped,omitempty"`
 	// OnlyForward means that a seek keeps the group's offset, if its consumers get past Offset before that is written.
 	OnlyForward bool `json:"only_forward,omitempty"`
 }

@@ -74,8 +74,10 @@ func checkProcessedRange(t *testing.T, g *rig.LiveGroup, addrs []string) {
 		cmd := exec.Command(binary, "groups", "range", g.Name, "--processed", "--bootstrap", addr,
 			"--from", first.At.Format(time.RFC3339Nano), "--to", last.At.Format(time.RFC3339Nano))
 		cmd.Stderr = t.Output()
-		out, err := cmd.Output()
-		rig.Check(t, err)
+		out, _ := cmd.Output()
+		if code := cmd.ProcessState.ExitCode(); code != 3 {
+			t.Fatalf("got exit code %d, want 3: commits cannot tell a consumer that is behind from a worker pool", code)
+		}
 		file, err := rangefile.Parse("stdout", out)
 		rig.Check(t, err)
 

@@ -191,7 +191,7 @@ func TestProcessedRangeCountsWhatWasWrittenButNotCommitted(t *testing.T) {
 		g.expectRange(args+" --to "+behind, exit.OK, "t-0:2-4", "it lacks 6 records in 1 partition", "when its consumers start")
 
 		caughtUp := g.commitEach(sidecar, 10)
-		cmdtest.AssertLacks(t, g.expect("range g "+args+" --to "+caughtUp, exit.OK), "warning")
+		cmdtest.AssertLacks(t, g.expect("range g "+args+" --to "+caughtUp, exit.OK), "not committed")
 	})
 }
 

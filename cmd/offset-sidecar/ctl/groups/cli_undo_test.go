@@ -249,3 +249,30 @@ func TestUndoRestoresACommittedStartOfTheLog(t *testing.T) {
 		cmdtest.AssertLacks(t, g.expect("history g", exit.OK), "deleted")
 	})
 }
+
+func TestUndoAndRangeNameTheSkipsThatTheyBringBack(t *testing.T) {
+	t.Parallel()
+	for name, flag := range map[string]string{"stopped": "", "live": " --live"} {
+		memnet.Run(t, name, func(t *testing.T) {
+			g := startCommittingGroup(t)
+			if flag == "" {
+				g.consumer.Close()
+			} else {
+				g.expect("pause g --execute", exit.OK)
+			}
+			seek := "seek g --topic t:0 --execute" + flag + " --to "
+			g.expect(seek+"1", exit.OK)
+			then := moment()
+			g.expect(seek+"4 --user ann --reason poison", exit.OK)
+
+			const skip = `t-0 from 1 to 3, skipped at \S+ by ann \("poison"\)`
+			g.expect("undo g --to "+then+flag, exit.OK, skip, "groups seek --topic t:0 --to 4 ")
+			g.expect("undo g -o json --to "+then+flag, exit.OK, `"recorded_skips"`, `"reason": *"poison"`, `"keep_skipped"`)
+			cmdtest.AssertLacks(t, g.expect("undo g --to "+moment()+flag, exit.OK), "on purpose")
+
+			g.expect(seek+"10", exit.OK)
+			g.expect("range g --processed --topic t:0 --from "+then, exit.OK,
+				skip, "backfill: --leave-out t:0:1-3 --leave-out t:0:4-9", `"note": .*poison`)
+		})
+	}
+}

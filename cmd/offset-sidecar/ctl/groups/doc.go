@@ -33,7 +33,8 @@
 // An import from another cluster first compares the records at its offsets (importcheck.go).
 //
 // An undo reads the sidecars' history and Kafka's (undoplan.go), from which package timeline chooses the offsets. It says
-// where they come from (undooutput.go), and fails in the partitions that it cannot restore (undodoubts.go).
+// where they come from (undooutput.go), and fails in the partitions that it cannot restore (undodoubts.go). Like a
+// range, it names the records that an operator has skipped (undoskips.go).
 //
 // # Changing a running group
 //

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
@@ -79,6 +80,8 @@ type rangeResult struct {
 	uncommitted rangefile.Ranges
 	// hasMembers is set if the group's consumers may still commit those.
 	hasMembers bool
+	// skips has the records in the ranges that an operator has skipped.
+	skips []timeline.Skip
 }
 
 // groupsRange implements 'groups range'.
@@ -137,6 +140,10 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 	}
 
 	file := rangefile.File{Group: q.group, Note: datedNote(note), Ranges: result.ranges}
+	skips := describeSkips(result.skips)
+	if len(skips) > 0 {
+		file.Note += "; includes " + strings.Join(skips, "; ") + "; to leave those out: " + leaveOutArgs(result.skips)
+	}
 	if _, err := c.Stdout.Write(file.Encode()); err != nil {
 		return err
 	}
@@ -144,6 +151,10 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 	q.addUncommitted(result)
 	if len(result.warnings) > 0 {
 		fmt.Fprintln(c.Stderr, result.warnings.List("warning:"))
+	}
+	if len(skips) > 0 {
+		fmt.Fprintf(c.Stderr, "warning: the file has records that were skipped on purpose:\n  %s\n"+
+			"To leave them out, add to the backfill: %s\n", strings.Join(skips, "\n  "), leaveOutArgs(result.skips))
 	}
 	if file.Ranges.Count() == 0 {
 		phrase.Fprintf(c.Stderr, "The file has no ranges: Kafka has no records that were %s.\n", note)

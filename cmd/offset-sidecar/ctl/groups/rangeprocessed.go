@@ -65,13 +65,17 @@ func (q *rangeQuery) readProcessed(ctx context.Context) (*rangeResult, error) {
 			result.lost.AddPartition(q.positionOf(p), "the topic has been deleted")
 		}
 	}
-	return result, q.eachLog(ctx, topics, result, func(log *timeline.Log) (timeline.Range, error) {
+	spans := map[group.Partition]timeline.Span{}
+	err = q.eachLog(ctx, topics, result, func(log *timeline.Log) (timeline.Range, error) {
 		r, err := h.Processed(log)
 		if errors.Is(err, timeline.ErrUncovered) {
 			err = h.uncoveredError(q.source)
 		}
+		spans[log.Partition] = r.Span
 		return r, err
 	})
+	result.skips = h.start.SkipsIn(spans)
+	return result, err
 }
 
 // uncoveredError explains why no history covers the window in a partition.

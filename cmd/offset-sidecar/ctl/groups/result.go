@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -29,6 +30,8 @@ type resetResult struct {
 	Running []memberImpact `json:"running"`
 	// With --save, the skipped offsets that are added to the range file.
 	Saved []rangefile.Span `json:"saved,omitempty"`
+	// For an undo, the records that it brings back although an operator had skipped them.
+	RecordedSkips []timeline.Skip `json:"recorded_skips,omitempty"`
 	// What the command has left out or could not confirm, and why.
 	Skipped offsets.Skipped `json:"skipped"`
 }

@@ -42,15 +42,17 @@ func groupsUndo(c *subcommand.Invocation, result *resetResult) error {
 	}
 
 	positions := func(ctx context.Context, client *sidecars.Client, skips *offsets.Skipped) ([]offsets.Position, error) {
-		return undoPositions(ctx, c, client, &q, then, skips)
+		return undoPositions(ctx, c, client, &q, result, skips)
 	}
 	return resetGroup(c, q.group, options, result, positions)
 }
 
-// undoPositions returns a group's positions as of a time, and prints where they come from. It fails if there are none.
+// undoPositions returns a group's positions as of the result's time, and prints where they come from. It fails if there are none.
 func undoPositions(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, q *historyQuery, then time.Time, skips *offsets.Skipped,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, q *historyQuery,
+	result *resetResult, skips *offsets.Skipped,
 ) ([]offsets.Position, error) {
+	then := result.Time
 	plan, err := planUndo(ctx, c, client, q, then)
 	if err != nil {
 		return nil, err
@@ -92,6 +94,8 @@ func undoPositions(
 	}
 
 	plan.print(c, q.group, unknown)
+	result.RecordedSkips = plan.Skips()
+	warnOfSkips(c, q.group, result.RecordedSkips)
 	return wanted, nil
 }
 

@@ -75,14 +75,18 @@ func (plan *Plan) Commit(ctx context.Context) (result Committed, err error) {
 
 // record adds an event to each group whose offsets were changed.
 func (plan *Plan) record(ctx context.Context, done []Change) error {
-	groups := ByGroup(NewPositions(done))
-	var events []audit.Change
-	for _, id := range slices.Sorted(maps.Keys(groups)) {
-		event := audit.Change{Group: id}
-		for _, p := range groups[id] {
-			event.Targets = append(event.Targets, group.Target{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset})
+	targets := map[string][]group.Target{}
+	for _, c := range done {
+		target := group.Target{Topic: c.Topic, Partition: c.Partition, Offset: c.Offset}
+		if c.MovesForward() {
+			target.Skipped = c.Offset - c.OldOffset
 		}
-		events = append(events, event)
+		targets[c.Group] = append(targets[c.Group], target)
+	}
+
+	var events []audit.Change
+	for _, id := range slices.Sorted(maps.Keys(targets)) {
+		events = append(events, audit.Change{Group: id, Targets: targets[id]})
 	}
 	return audit.Send(ctx, plan.client, plan.options.author(), group.ResetAction, events...)
 }
