@@ -76,10 +76,9 @@ type consumerGroup struct {
 	kafka    *kadm.Client // bypasses the sidecars
 	members  map[*sidecartest.Pod]*kgo.Client
 
-	ownersMu      sync.Mutex
-	owners        map[int32]string // by partition, the name of the pod
-	changes       map[string]int   // by the name of the pod, how often it has got or lost a partition
-	allowsOverlap bool
+	ownersMu sync.Mutex
+	owners   map[int32]string // by partition, the name of the pod
+	changes  map[string]int   // by the name of the pod, how often it has got or lost a partition
 }
 
 func newConsumerGroup(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) *consumerGroup {
@@ -128,18 +127,11 @@ func (g *consumerGroup) leave(pod *sidecartest.Pod) {
 	delete(g.members, pod)
 }
 
-// allowOverlap lets a partition have two members, for faults that keep one from noticing that its session has expired.
-func (g *consumerGroup) allowOverlap() {
-	g.ownersMu.Lock()
-	defer g.ownersMu.Unlock()
-	g.allowsOverlap = true
-}
-
 func (g *consumerGroup) assign(member string, partitions []int32) {
 	g.ownersMu.Lock()
 	defer g.ownersMu.Unlock()
 	for _, partition := range partitions {
-		if owner, isOwned := g.owners[partition]; isOwned && owner != member && !g.allowsOverlap {
+		if owner, isOwned := g.owners[partition]; isOwned && owner != member {
 			g.errorf(int(partition), "is assigned to %s while %s has it", member, owner)
 		}
 		g.owners[partition] = member

@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -51,14 +49,6 @@ type partitionLog struct {
 	isPaused  bool
 	rewindTo  *int64 // set until a consumer has started there
 	rewoundAt time.Time
-
-	commits []commitLog    // those that have succeeded, and so must have been stored
-	known   map[int64]bool // every offset that was sent in a commit or a seek
-}
-
-type commitLog struct {
-	sent, acknowledged time.Time
-	offset             int64
 }
 
 // newApplication starts an application without consumers. Its group has the offset 0 in Kafka.
@@ -66,9 +56,6 @@ func newApplication(t *testing.T, cluster *sidecartest.Cluster, protocol groupPr
 	a := &application{consumerGroup: newConsumerGroup(t, cluster, protocol), consumers: map[*sidecartest.Pod]*consumer{}}
 	if err := a.commitWithoutJoining(a.kafka, allAt(0)); err != nil {
 		t.Fatal(err)
-	}
-	for i := range a.partitions {
-		a.partitions[i].known = map[int64]bool{0: true}
 	}
 
 	producer := cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -89,19 +76,6 @@ func startApplication(t *testing.T, cluster *sidecartest.Cluster, protocol group
 	a.awaitProgress()
 	a.expectProtocol()
 	return a
-}
-
-// reserve allocates the logs for a run of about lifetime, so that the application does not make the heap grow.
-func (a *application) reserve(lifetime time.Duration) {
-	maxCommits := 2 * int(lifetime/produceInterval)
-	for partition := range groupPartitions {
-		a.update(partition, func(p *partitionLog) {
-			known := make(map[int64]bool, maxCommits)
-			maps.Copy(known, p.known)
-			p.known = known
-			p.commits = slices.Grow(p.commits, maxCommits)
-		})
-	}
 }
 
 // goUntilStopped calls run in a goroutine. stop cancels its context and waits for it.
@@ -240,9 +214,6 @@ func (a *application) process(ctx context.Context, client *kgo.Client, records [
 			p.processed = max(p.processed, r.Offset+1)
 		})
 	}
-	for partition, end := range ends {
-		a.update(partition, func(p *partitionLog) { p.known[end] = true })
-	}
 
 	// A commit may fail during a fault. The partition's next consumer then repeats the records.
 	sent := time.Now()
@@ -255,7 +226,6 @@ func (a *application) process(ctx context.Context, client *kgo.Client, records [
 				return
 			}
 			p.acknowledged = max(p.acknowledged, end)
-			p.commits = append(p.commits, commitLog{sent, time.Now(), end})
 		})
 	}
 }
@@ -326,10 +296,7 @@ func (a *application) planRewind(partition int, records int64) (command []string
 
 // allowRewind lets a consumer start a partition again at target.
 func (a *application) allowRewind(partition int, target int64) {
-	a.update(partition, func(p *partitionLog) {
-		p.rewindTo = &target
-		p.known[target] = true
-	})
+	a.update(partition, func(p *partitionLog) { p.rewindTo = &target })
 }
 
 // checkRewound returns an error unless consumers have started at the targets of all rewinds.

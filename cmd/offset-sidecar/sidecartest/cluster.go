@@ -31,6 +31,7 @@ type Cluster struct {
 	Kafka     *kfake.Cluster
 	KafkaHost *memnet.Host
 	Pods      []*Pod // without those that have been deleted
+	OmitsLogs bool   // a failed test does not print the logs of the sidecars
 
 	t         *testing.T
 	program   Program
@@ -208,7 +209,7 @@ func (p *Pod) Kill() {
 // Delete removes a pod whose sidecar has stopped, with its data directory. If the test has failed, it prints the log.
 func (p *Pod) Delete() {
 	c := p.cluster
-	if c.t.Failed() {
+	if c.t.Failed() && !c.OmitsLogs {
 		c.t.Logf("log of %s at %s:\n%s", p.Name, p.Host.IP(), p.Log())
 	}
 	c.Pods = slices.DeleteFunc(c.Pods, func(other *Pod) bool { return other == p })

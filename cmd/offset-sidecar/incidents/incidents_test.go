@@ -1,0 +1,140 @@
+package incidents
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
+	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
+)
+
+var (
+	firstSeed = flag.Uint64("first", 0, "the first seed of TestIncidents; with the tag full, 0 draws one")
+	seedCount = flag.Int("seeds", 0, "how many seeds TestIncidents plays")
+)
+
+// Two operators work on a group while events happen to it. Another group only stands by.
+func TestIncidents(t *testing.T) {
+	first, count := *firstSeed, *seedCount
+	if first == 0 {
+		first = tier.Size(1, 1, testseed.Random())
+	}
+	if count == 0 {
+		count = tier.Size(2, 24, 500)
+	}
+
+	for _, seed := range testseed.Range(first, count) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			random := rand.New(rand.NewPCG(testseed.One(t, seed), 0))
+			memnet.Test(t, func(t *testing.T) { playIncident(newWorld(t, random, oneOf(random, 1, 1, 1, 3))) })
+		})
+	}
+}
+
+type action func(*operator)
+
+var (
+	rewind, skip, undo = (*operator).rewind, (*operator).skip, (*operator).undo
+	stop, look, peek   = (*operator).pause, (*operator).look, (*operator).lookWithTool
+	askForRange        = (*operator).askForRange
+
+	// A seed draws its actions from one of these lists. A fault that needs the same action twice is rare in an even mix.
+	repertoires = [][]action{
+		{rewind}, {rewind, rewind, look, peek}, {skip}, {stop}, {rewind, undo, askForRange},
+		{rewind, rewind, skip, skip, undo, stop, stop, look, peek, askForRange},
+	}
+)
+
+func playIncident(w *world) {
+	app := drawApplication(w, "billing", drawTopic(w, "orders"), oneOf(w.random, kinds...), "app")
+	otherTopic := app.topic
+	if w.random.IntN(2) == 0 {
+		otherTopic = w.startTopic(&topic{name: "views", traffic: []traffic{busy}, interval: 5 * produceInterval}, 0)
+	}
+	bystander := drawApplication(w, "audit", otherTopic, plainJava, oneOf(w.random, "app", "audit", "audit"))
+	bystander.isHurrying.Store(true)
+	w.writeKafkaHistory(app, oneOf(w.random, 0, 30*time.Second, -30*time.Second), oneOf(w.random, 1, 1, 4))
+
+	bystander.startReplica(w.Pods[0])
+	for i := range oneOf(w.random, 1, 1, 2, 3) {
+		app.startReplica(w.Pods[i%len(w.Pods)])
+	}
+	operators := []*operator{w.newOperator("ann", app), w.newOperator("cron", app)}
+	time.Sleep(20*time.Second + upTo(w.random, 90*time.Second))
+	operators[0].look()
+
+	// After ten minutes, the history is thinned, and the last rebalance is long ago.
+	if len(w.Pods) == 1 && w.random.IntN(4) == 0 {
+		time.Sleep(11 * time.Minute)
+	}
+
+	actions := oneOf(w.random, repertoires...)
+	var working sync.WaitGroup
+	defer working.Wait()
+	for _, o := range operators[:oneOf(w.random, 1, 2, 2)] {
+		working.Go(func() {
+			for range 1 + o.random.IntN(4) {
+				time.Sleep(upTo(o.random, time.Minute))
+				oneOf(o.random, actions...)(o)
+			}
+		})
+	}
+	for range oneOf(w.random, 0, 0, 1, 2, 3) {
+		w.sleepUpTo(2 * time.Minute)
+		w.play(drawEvent(w))
+	}
+	working.Wait()
+
+	endIncident(w, operators[0])
+	app.checkPauses()
+	bystander.checkUndisturbed(w.hasNamesake(bystander))
+}
+
+// endIncident ends all pauses, lets the applications catch up, and checks what they have processed.
+func endIncident(w *world, o *operator) {
+	w.sleepUpTo(oneOf(w.random, 10*time.Second, time.Minute, 3*time.Minute))
+	o.look()
+	o.askForRange()
+	if w.random.IntN(4) > 0 {
+		w.play(restart)
+	}
+	o.resumeAll()
+
+	for _, app := range w.apps {
+		app.isHurrying.Store(true)
+		app.topic.stop()
+	}
+	for _, app := range w.apps {
+		app.checkProcessed()
+	}
+}
+
+func drawTopic(w *world, name string) *topic {
+	t := &topic{name: name, interval: produceInterval, lateness: oneOf(w.random, 0, 10*time.Second, maxLateness)}
+	for range 1 + w.random.IntN(3) {
+		t.traffic = append(t.traffic, oneOf(w.random, traffics...))
+	}
+	return w.startTopic(t, 0)
+}
+
+func drawApplication(w *world, group string, t *topic, k kind, clientID string) *application {
+	return w.addApplication(&application{
+		kind: k, group: group, topic: t, clientID: clientID, protocol: oneOf(w.random, protocols...),
+		startsLatest: w.random.IntN(5) == 0,
+		cost:         oneOf(w.random, 10*time.Millisecond, 100*time.Millisecond, 300*time.Millisecond, 500*time.Millisecond),
+	}, 0)
+}
+
+func drawEvent(w *world) event {
+	events := []event{restart, restart, crash, freeze, replace, slowness, retention, migration, podCrash}
+	if len(w.Pods) > 1 {
+		events = append(events, split, isolation, failover, failover, rollout, rollout, diskLoss)
+	}
+	return oneOf(w.random, events...)
+}
