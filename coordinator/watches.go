@@ -10,7 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 )
 
-// A live seek needs two facts from outside: what its consumers fetch, and where the log ended when it was written.
+// A live seek needs two facts from outside: what its consumers fetch, and where the log ended when they began.
 // Package group has the rules.
 
 // logEndRetryDelay is the timeout of a lookup of log ends, and the pause after one that has failed.
@@ -37,7 +37,7 @@ type publishedWatches struct {
 // SetWatcher sets the Watcher. It must be called before the first request is submitted.
 func (c *Coordinator) SetWatcher(w Watcher) { c.watcher.Store(&w) }
 
-// publishWatches tells the Watcher if the list has changed.
+// publishWatches tells the Watcher if the list has changed, and starts looking up the log ends that are missing.
 func (c *Coordinator) publishWatches() {
 	w := &c.watches
 	watcher := c.watcher.Load()
@@ -47,15 +47,12 @@ func (c *Coordinator) publishWatches() {
 	}
 	w.controlChanges = c.state.ControlChanges()
 
-	list := c.state.Watches()
-	if w.isPublished && slices.Equal(list, w.list) {
-		return
+	if list := c.state.Watches(); !w.isPublished || !slices.Equal(list, w.list) {
+		w.list = list
+		w.isPublished = true
+		(*watcher).Watch(list)
 	}
-	w.list = list
-	w.isPublished = true
-
-	(*watcher).Watch(list)
-	if len(list) > 0 && !w.isLookingUp && c.upstream != nil {
+	if !w.isLookingUp && c.upstream != nil && len(c.state.MissingLogEnds()) > 0 {
 		w.isLookingUp = true
 		go c.lookUpLogEnds()
 	}
@@ -79,7 +76,7 @@ func (c *Coordinator) ReportReads(via string, reads []group.Read) {
 	})
 }
 
-// lookUpLogEnds runs until every watched seek has its log end, or the coordinator is inactive.
+// lookUpLogEnds runs until every rewind has its log end, or the coordinator is inactive.
 func (c *Coordinator) lookUpLogEnds() {
 	defer panics.Recover(func(cause error) {
 		c.logger.Error("internal error; cannot look up the log ends for live seeks", "err", cause)
@@ -87,11 +84,11 @@ func (c *Coordinator) lookUpLogEnds() {
 	})
 
 	for {
-		var missing []group.Watch
+		var missing []group.LogEndQuery
 		var askedIn *activation
 		c.onLoop(func() {
 			askedIn = c.activation
-			missing = c.state.WatchesWithoutLogEnd()
+			missing = c.state.MissingLogEnds()
 			c.watches.isLookingUp = len(missing) > 0
 		})
 		if len(missing) == 0 {
@@ -113,27 +110,27 @@ func (c *Coordinator) lookUpLogEnds() {
 	}
 }
 
-// listLogEnds returns the high watermarks that the upstream cluster reports, by the id of their Watch.
-func (c *Coordinator) listLogEnds(watches []group.Watch) map[uint64]int64 {
+// listLogEnds returns the high watermarks that the upstream cluster reports.
+func (c *Coordinator) listLogEnds(queries []group.LogEndQuery) map[group.LogEndQuery]int64 {
 	ctx, cancel := context.WithTimeout(context.Background(), logEndRetryDelay)
 	defer cancel()
 
-	partitionOf := func(w group.Watch) lag.TopicPartition {
-		return lag.TopicPartition{Topic: w.Topic, Partition: w.Partition}
+	partitionOf := func(q group.LogEndQuery) lag.TopicPartition {
+		return lag.TopicPartition{Topic: q.Topic, Partition: q.Index}
 	}
 	when := map[lag.TopicPartition]int64{}
-	for _, w := range watches {
-		when[partitionOf(w)] = Latest
+	for _, q := range queries {
+		when[partitionOf(q)] = Latest
 	}
 	found, err := lag.ListOffsets(ctx, c.upstream, when, lag.ReadUncommitted)
 	if err != nil {
 		c.logger.Debug("cannot look up the log ends for live seeks", "err", err)
 	}
 
-	ends := map[uint64]int64{}
-	for _, w := range watches {
-		if end, answered := found[partitionOf(w)]; answered && end >= 0 {
-			ends[w.ID] = end
+	ends := map[group.LogEndQuery]int64{}
+	for _, q := range queries {
+		if end, answered := found[partitionOf(q)]; answered && end >= 0 {
+			ends[q] = end
 		}
 	}
 	return ends

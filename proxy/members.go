@@ -211,3 +211,15 @@ func (r *clientRegistry) connectedMembers() map[string][]core.ConnectedMember {
 	}
 	return byGroup
 }
+
+// isMemberOfAny reports whether a client has been a member of one of the groups through this sidecar.
+func (r *clientRegistry) isMemberOfAny(client clientKey, groups map[string]bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for key, m := range r.members {
+		if m.client == client && groups[key.group] {
+			return true
+		}
+	}
+	return false
+}

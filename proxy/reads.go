@@ -12,7 +12,7 @@ import (
 
 // readTracker follows the offsets in the Fetch requests for the partitions of live seeks. It is safe for concurrent use.
 type readTracker struct {
-	// round is 0 while nothing is watched, and changes whenever a watch starts from scratch.
+	// round is 0 while nothing is watched, and rises with each new watch.
 	round atomic.Uint64
 	wake  chan struct{} // capacity 1; a client has begun to read
 
@@ -32,15 +32,18 @@ type fetchedPartition struct {
 // watch is a core.Watch with the clients that have fetched its partition.
 type watch struct {
 	core.Watch
-	sawStart bool // it came before the partition was assigned
-	clients  map[clientKey]*clientRead
+	round    uint64 // in which it came
+	sawStart bool   // it came before the partition was assigned
+	clients  map[clientKey]clientRead
 }
 
 // clientRead is what one client has fetched in a watched partition. Several consumers may share a client id, so each
-// connection has a position of its own.
-type clientRead struct {
-	hasAskedForTarget bool
-	positions         map[*conn]int64 // the last offset that each has asked for
+// connection counts by itself.
+type clientRead map[*conn]connectionRead
+
+type connectionRead struct {
+	beganAtTarget bool  // by its first request: a consumer that began elsewhere may pass the target later
+	position      int64 // the last offset that it has asked for
 }
 
 func (t *readTracker) isWatching() bool { return t.round.Load() != 0 }
@@ -58,12 +61,11 @@ func (t *readTracker) setWatches(watches []core.Watch, isUpdate bool) {
 		w := known[wanted.ID]
 		switch {
 		case w == nil:
-			w = &watch{sawStart: true, clients: map[clientKey]*clientRead{}}
 			t.lastRound++
-		case w.Reader != 0 && w.Reader != wanted.Reader:
-			// The previous reader may have the same client id, and its position would never advance.
+			w = &watch{round: t.lastRound, sawStart: true, clients: map[clientKey]clientRead{}}
+		case w.Reader != wanted.Reader:
+			// Only requests after the assignment count. An evicted member may have been reading at its old position.
 			clear(w.clients)
-			t.lastRound++
 		}
 		w.Watch = wanted
 		w.sawStart = w.sawStart && isUpdate
@@ -97,16 +99,33 @@ func (c *conn) observeFetch(h wire.RequestHeader, total int) error {
 	}
 
 	// In a fetch session, a request names only the partitions whose offsets have changed (KIP-227). That would hide a
-	// consumer that continues where it last fetched. So the client must start a new session, which names them all.
+	// consumer that continues where it last fetched. So the group's clients must start new sessions, which name all.
+	sender := c.clientOf(h)
+	client := clientKey{sender.ID, sender.Host}
 	round := c.proxy.reads.round.Load()
 	if round != c.watchRound && req.SessionEpoch > 0 {
-		wire.BreakFetchSession(h.APIVersion, frame[h.Length:])
+		if groups := c.proxy.reads.groupsWatchedSince(c.watchRound); c.proxy.clients.isMemberOfAny(client, groups) {
+			wire.BreakFetchSession(h.APIVersion, frame[h.Length:])
+		}
 	}
 	c.watchRound = round
 
-	sender := c.clientOf(h)
-	c.proxy.reads.note(c, clientKey{sender.ID, sender.Host}, req)
+	c.proxy.reads.note(c, client, req)
 	return nil
+}
+
+// groupsWatchedSince returns the groups that have got a watch after a round.
+func (t *readTracker) groupsWatchedSince(round uint64) map[string]bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	groups := map[string]bool{}
+	for _, w := range t.byID {
+		if w.round > round {
+			groups[w.Group] = true
+		}
+	}
+	return groups
 }
 
 // note records the offsets that a request asks for in watched partitions.
@@ -125,44 +144,32 @@ func (t *readTracker) note(c *conn, client clientKey, req *kmsg.FetchRequest) {
 	}
 }
 
-// note records one offset, and reports whether it changes where the client is known to have begun.
+// note records one offset, and reports whether it is the first of its connection.
 func (w *watch) note(c *conn, client clientKey, offset int64) (isNews bool) {
-	read := w.clients[client]
-	if read == nil {
-		read = &clientRead{positions: map[*conn]int64{}}
-		w.clients[client] = read
-		isNews = true
-	}
-	if offset == w.Offset && !read.hasAskedForTarget {
-		read.hasAskedForTarget = true
-		isNews = true
+	if w.clients[client] == nil {
+		w.clients[client] = clientRead{}
 	}
 
-	// A consumer leaves its connection behind when it reconnects, or when the partition moves to another broker.
-	if _, known := read.positions[c]; !known {
-		maps.DeleteFunc(read.positions, func(other *conn, _ int64) bool {
-			return other.isClosed() || other.listener.node != c.listener.node
-		})
+	read, isKnown := w.clients[client][c]
+	if !isKnown {
+		read.beganAtTarget = offset == w.Offset || offset > w.Offset && w.AllowsLater
 	}
-	read.positions[c] = offset
-	return isNews
+	read.position = offset
+	w.clients[client][c] = read
+	return !isKnown
 }
 
-// snapshot returns the reads. It reports a client whose connections have all closed for the last time.
+// snapshot returns the reads. It includes each closed connection for the last time.
 func (t *readTracker) snapshot() (reads []core.Read) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	for _, w := range t.byID {
-		for client, read := range w.clients {
-			reads = append(reads, core.Read{
-				Watch:    w.ID,
-				Client:   client.id,
-				Host:     client.host,
-				Start:    w.startOf(read),
-				Position: read.lowestPosition(w.Offset),
-			})
-			if !read.isConnected() {
+		for client, connections := range w.clients {
+			reads = append(reads, w.summarize(client, connections))
+
+			maps.DeleteFunc(connections, func(c *conn, _ connectionRead) bool { return c.isClosed() })
+			if len(connections) == 0 {
 				delete(w.clients, client)
 			}
 		}
@@ -170,34 +177,19 @@ func (t *readTracker) snapshot() (reads []core.Read) {
 	return reads
 }
 
-func (w *watch) startOf(read *clientRead) core.Start {
-	switch {
-	case read.hasAskedForTarget:
-		return core.AtTarget
-	case w.sawStart:
-		return core.Elsewhere
+func (w *watch) summarize(client clientKey, connections clientRead) core.Read {
+	read := core.Read{Watch: w.ID, Client: client.id, Host: client.host, Position: -1}
+	if w.sawStart {
+		read.Start = core.Elsewhere
 	}
-	return core.UnseenStart
-}
 
-// lowestPosition returns the lowest position that is at least from, or -1.
-func (r *clientRead) lowestPosition(from int64) int64 {
-	lowest := int64(-1)
-	for _, position := range r.positions {
-		if position >= from && (lowest < 0 || position < lowest) {
-			lowest = position
+	for _, c := range connections {
+		if c.beganAtTarget && (read.Start != core.AtTarget || c.position < read.Position) {
+			read.Start = core.AtTarget
+			read.Position = c.position
 		}
 	}
-	return lowest
-}
-
-func (r *clientRead) isConnected() bool {
-	for c := range r.positions {
-		if !c.isClosed() {
-			return true
-		}
-	}
-	return false
+	return read
 }
 
 func (c *conn) isClosed() bool { return c.ctx.Err() != nil }

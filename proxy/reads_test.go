@@ -22,8 +22,8 @@ func newTrackerTest(t *testing.T, isUpdate bool) *trackerTest {
 	return tt
 }
 
-func connToNode(node int32) *conn {
-	c := &conn{listener: &listener{node: node}}
+func openConn() *conn {
+	c := &conn{}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -42,63 +42,66 @@ func (tt *trackerTest) expect(start core.Start, position int64) {
 	}
 }
 
-func TestConsumersThatShareAClientIDHaveTheLowestPosition(t *testing.T) {
+func TestOnlyTheFirstRequestOfAConnectionShowsWhereItBegan(t *testing.T) {
 	tt := newTrackerTest(t, true)
-	ours, ahead, behind := connToNode(1), connToNode(1), connToNode(1)
+	ours, ahead, behind := openConn(), openConn(), openConn()
 	tt.fetch(behind, 5)
-	tt.expect(core.Elsewhere, -1)
+	tt.fetch(behind, 40)
 	tt.fetch(ahead, 100)
-	tt.expect(core.Elsewhere, 100)
-	tt.fetch(ours, 40)
-	tt.fetch(ahead, 110)
-	tt.expect(core.AtTarget, 40)
+	tt.expect(core.Elsewhere, -1)
 
-	// A closed connection counts until another takes its place.
-	ours.cancel()
-	tt.fetch(ahead, 120)
+	tt.fetch(ours, 40)
 	tt.expect(core.AtTarget, 40)
-	tt.fetch(connToNode(1), 60)
+	tt.fetch(ours, 60)
 	tt.expect(core.AtTarget, 60)
 }
 
-func TestPositionFollowsAPartitionToAnotherBroker(t *testing.T) {
+func TestConsumerMayBeginPastTheTargetIfNothingMovesBack(t *testing.T) {
 	tt := newTrackerTest(t, true)
-	tt.fetch(connToNode(1), 40)
-	moved := connToNode(2)
-	tt.fetch(moved, 70)
-	tt.expect(core.AtTarget, 70)
+	skip := testWatch
+	skip.AllowsLater = true
+	tt.setWatches([]core.Watch{skip}, true)
 
-	moved.cancel()
-	tt.expect(core.AtTarget, 70)
+	tt.fetch(openConn(), 39)
+	tt.expect(core.Elsewhere, -1)
+	tt.fetch(openConn(), 41)
+	tt.expect(core.AtTarget, 41)
+}
+
+func TestClosedConnectionIsReportedOnceMore(t *testing.T) {
+	tt := newTrackerTest(t, true)
+	c := openConn()
+	tt.fetch(c, 40)
+	c.cancel()
+	tt.expect(core.AtTarget, 40)
 	if reads := tt.snapshot(); len(reads) > 0 {
 		t.Errorf("a client without connections is still reported: %+v", reads)
 	}
 }
 
-func TestPositionOfThePreviousReaderIsForgotten(t *testing.T) {
+// An evicted member reads on at its old position until it notices.
+func TestRequestsBeforeTheAssignmentDoNotCount(t *testing.T) {
 	tt := newTrackerTest(t, true)
-	tt.fetch(connToNode(1), 40)
-	read := testWatch
-	read.Reader = 1
-	tt.setWatches([]core.Watch{read}, true)
-	tt.expect(core.AtTarget, 40)
+	c := openConn()
+	tt.fetch(c, 100)
 
-	read.Reader = 2
-	tt.setWatches([]core.Watch{read}, true)
-	tt.fetch(connToNode(1), 70)
-	tt.expect(core.Elsewhere, 70)
+	assigned := testWatch
+	assigned.Reader = 1
+	tt.setWatches([]core.Watch{assigned}, true)
+	tt.fetch(c, 40)
+	tt.expect(core.AtTarget, 40)
 }
 
 // After a restart or a failover, the consumer may have begun unobserved.
 func TestLateWatchDoesNotClaimAStartElsewhere(t *testing.T) {
 	tt := newTrackerTest(t, false)
-	tt.fetch(connToNode(1), 70)
-	tt.expect(core.UnseenStart, 70)
+	tt.fetch(openConn(), 70)
+	tt.expect(core.UnseenStart, -1)
 
 	tt = newTrackerTest(t, true)
 	tt.setWatches([]core.Watch{testWatch}, false)
-	tt.fetch(connToNode(1), 70)
-	tt.expect(core.UnseenStart, 70)
+	tt.fetch(openConn(), 70)
+	tt.expect(core.UnseenStart, -1)
 }
 
 func TestOnlyANewWatchStartsAnotherRound(t *testing.T) {

@@ -25,15 +25,19 @@ func TestStaleCommitNeverEndsAReplay(t *testing.T) {
 		seek := g.startSeek("10")
 		g.commitAll(caughtUpAt)
 		expectSeekResult(t, seek, exit.OK, "6 of 6 partitions followed")
-		time.Sleep(2 * settleTime)
+		time.Sleep(3 * time.Minute)
 		g.expectOffsets(allAt(10))
 
 		cluster.FailOver()
-		time.Sleep(2 * settleTime)
+		time.Sleep(3 * time.Minute)
 		g.expectOffsets(allAt(10))
 
 		g.read(groupPartitions * (caughtUpAt - 10))
-		time.Sleep(settleTime)
+		time.Sleep(3 * time.Minute)
+		g.expectOffsets(allAt(10))
+
+		g.commitAll(20)
+		g.commitAll(caughtUpAt)
 		g.expectOffsets(allAt(caughtUpAt))
 	})
 }
@@ -55,7 +59,7 @@ func TestSeekFailsIfTheApplicationKeepsItsOwnOffsets(t *testing.T) {
 		own.Store(caughtUpAt)
 		expectSeekResult(t, g.startSeek("10"), exit.Failed, "does not read from the new offset")
 		g.commitAll(caughtUpAt)
-		g.expectOffsets(allAt(caughtUpAt))
+		g.expectShownLag(0)
 
 		// A skip to the end leaves nothing to read either.
 		own.Store(20)
@@ -71,13 +75,7 @@ func TestSeekToLatestNeverMovesBack(t *testing.T) {
 		seek := g.pod.Command("groups", "seek", g.name, "--all-topics", "--to", "latest", "--live", "--execute")
 		time.Sleep(time.Second)
 
-		producer := cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
-		for partition := range int32(groupPartitions) {
-			record := &kgo.Record{Topic: g.name, Partition: partition}
-			if err := producer.ProduceSync(t.Context(), record).FirstErr(); err != nil {
-				t.Fatal(err)
-			}
-		}
+		g.produce(1)
 		g.commitAll(caughtUpAt + 1)
 		g.members[g.pod].AllowRebalance()
 

@@ -2,20 +2,18 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-const (
-	caughtUpAt = 50
-	// settleTime is longer than a deferred commit waits after its consumer has fetched that far.
-	settleTime = 90 * time.Second
-)
+const caughtUpAt = 50
 
 // caughtUpGroup is one member, behind a sidecar that is not active, that has read and committed a topic without new records.
 type caughtUpGroup struct {
@@ -27,19 +25,38 @@ func startCaughtUpGroup(
 	t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol, options ...kgo.Opt,
 ) *caughtUpGroup {
 	g := &caughtUpGroup{newConsumerGroup(t, cluster, protocol), cluster.Except(cluster.Active())[0]}
-	producer := cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	var records []*kgo.Record
-	for i := range int32(groupPartitions * caughtUpAt) {
-		records = append(records, &kgo.Record{Topic: g.name, Partition: i % groupPartitions})
-	}
-	if err := producer.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
-
+	g.produce(caughtUpAt)
 	g.joinAll([]*sidecartest.Pod{g.pod}, append(options, kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	g.read(groupPartitions * caughtUpAt)
 	g.commitAll(caughtUpAt)
 	return g
+}
+
+// produce appends so many records to each partition.
+func (g *caughtUpGroup) produce(count int32) {
+	var records []*kgo.Record
+	for i := range groupPartitions * count {
+		records = append(records, &kgo.Record{Topic: g.name, Partition: i % groupPartitions})
+	}
+	producer := g.cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	if err := producer.ProduceSync(g.t.Context(), records...).FirstErr(); err != nil {
+		g.t.Fatal(err)
+	}
+}
+
+// expectShownLag checks the lag of each partition in 'groups describe'.
+func (g *caughtUpGroup) expectShownLag(want int64) {
+	g.t.Helper()
+	var described group.Description
+	out := g.pod.Output("groups", "describe", g.name, "--output", "json")
+	if err := json.Unmarshal([]byte(out), &described); err != nil || len(described.Offsets) != groupPartitions {
+		g.t.Fatalf("want %d offsets, got %v:\n%s", groupPartitions, err, out)
+	}
+	for _, o := range described.Offsets {
+		if o.Lag == nil || *o.Lag != want {
+			g.t.Fatalf("want a lag of %d in each partition:\n%s", want, out)
+		}
+	}
 }
 
 // read makes the member poll exactly so many records.
@@ -80,8 +97,17 @@ func TestShortRewindIsConfirmedAndEndsWithoutLag(t *testing.T) {
 		g.commitAll(caughtUpAt)
 		expectSeekResult(t, seek, exit.OK, "6 of 6 partitions followed")
 
-		time.Sleep(settleTime)
-		g.expectOffsets(allAt(caughtUpAt))
-		g.awaitOffsetsInKafka(allAt(caughtUpAt))
+		time.Sleep(time.Minute)
+		if out := g.pod.Output("groups", "explain", g.name); !strings.Contains(out, "committed at 50 but stored at 48") {
+			t.Errorf("explain does not say why the stored offset lags:\n%s", out)
+		}
+		g.expectShownLag(0)
+
+		// A record that is produced after the seek shows that the commits are true.
+		g.produce(1)
+		g.read(groupPartitions)
+		g.commitAll(caughtUpAt + 1)
+		g.expectOffsets(allAt(caughtUpAt + 1))
+		g.awaitOffsetsInKafka(allAt(caughtUpAt + 1))
 	})
 }

@@ -151,6 +151,10 @@ func (g *consumerGroup) updateMember(
 		g.removeAndDelete(s, formerSelf)
 	}
 
+	if m == nil || m.id != p.id {
+		s.controls[g.group.id].noteNewMember(s, p.id)
+	}
+
 	switch {
 	case m == nil:
 		m = &consumerMember{profile: p}

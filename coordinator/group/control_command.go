@@ -207,7 +207,7 @@ func checkSize(seeks []Seek, cmd *Command) *Problem {
 	case len(plain) > maxSeekBytes || len(deflate(plain))+seekGrowth*len(seeks) > maxDeflatedSeekBytes:
 		return &Problem{
 			Cause: fmt.Sprintf("%d partitions would be following a seek at once, which is too many", len(seeks)),
-			Hint:  "seek some of them, and wait until those have been replayed, and a minute more",
+			Hint:  "seek some of them, and wait until those have been replayed",
 		}
 	}
 	return nil

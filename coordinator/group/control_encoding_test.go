@@ -42,7 +42,7 @@ func TestLargeSeekFitsItsRecordUntilItsEnd(t *testing.T) {
 			seek.Reader = uint32(random.IntN(2000)) * 2_000_003
 			seek.Deferred = random.Int64N(1e11)
 		}
-		value := encodeControl(Control{Seeks: seeks})
+		value := encodeRecord(Control{Seeks: seeks})
 		if len(value) > maxDeflatedSeekBytes {
 			t.Errorf("%+v: the seeks have grown to %d bytes, want at most %d", size, len(value), maxDeflatedSeekBytes)
 		}

@@ -71,12 +71,12 @@ func (c *control) ownedBy(member string) (owned []Partition) {
 	return owned
 }
 
-// lastSenders iterates over the members' ids, with the origin of each one's last request. It omits the members that
-// have not been heard from since the failover.
-func (c *control) lastSenders() iter.Seq2[string, sender] {
-	return func(yield func(string, sender) bool) {
+// connectionHistories iterates over the members' ids and connections. It omits the members that have not been heard from
+// since the failover.
+func (c *control) connectionHistories() iter.Seq2[string, *connectionHistory] {
+	return func(yield func(string, *connectionHistory) bool) {
 		visit := func(id string, history *connectionHistory) bool {
-			return len(history.connections) == 0 || yield(id, history.sender)
+			return len(history.connections) == 0 || yield(id, history)
 		}
 
 		switch g := c.group.machine().(type) {

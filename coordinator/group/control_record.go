@@ -59,7 +59,7 @@ func (s *State) flushControls() {
 			c.uninstall(s)
 			Editor{s}.Put(ControlRecord, c.group.id, nil)
 		default:
-			Editor{s}.Put(ControlRecord, c.group.id, encodeControl(c.Control))
+			Editor{s}.Put(ControlRecord, c.group.id, encodeRecord(c.Control))
 			c.scheduleTick(s)
 		}
 	}
@@ -107,23 +107,13 @@ func (s *State) deleteControl(id string) {
 	s.forgetMoves(id)
 }
 
-// encodeControl returns the value of a control record. It hides the deferred commits from 0.8.0, which would store them
-// after a failover whatever the consumers have read.
-func encodeControl(c Control) []byte {
-	c.Seeks = slices.Clone(c.Seeks)
-	for i := range c.Seeks {
-		seek := &c.Seeks[i]
-		seek.Held, seek.Deferred = seek.Deferred, 0
-	}
-	return encodeRecord(c)
-}
-
-// decodeControl is the inverse of encodeControl.
+// decodeControl decodes the value of a control record.
 func decodeControl(value []byte) (c Control) {
 	decodeJSON(value, &c)
 	for i := range c.Seeks {
 		seek := &c.Seeks[i]
-		seek.Deferred, seek.Held = cmp.Or(seek.Held, seek.Deferred), 0
+		seek.Deferred = cmp.Or(seek.OldDeferred, seek.Deferred)
+		seek.OldDeferred = 0
 	}
 	return c
 }

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"regexp"
 	"slices"
 	"time"
 
@@ -144,6 +145,8 @@ type OffsetDescription struct {
 	Offset    int64     `json:"offset"`             // the committed offset; -1 if there is none
 	Committed time.Time `json:"committed,omitzero"` // when it was committed
 	Metadata  string    `json:"metadata,omitempty"`
+	// Stored is set after a live rewind, while the last commit is deferred. It is where the next consumer would start.
+	Stored *int64 `json:"stored_offset,omitempty"`
 	// Start is the partition's log start offset. Callers of [State.Describe] fill in this and the remaining fields.
 	Start *int64 `json:"start,omitempty"`
 	End   *int64 `json:"end"` // its log end offset
@@ -221,16 +224,42 @@ func (d *Description) Decode() {
 		m.assignment = nil
 	}
 
+	var deferred map[Partition]*Seek
+	if d.Control != nil {
+		deferred = deferredCommits(d.Control.Seeks)
+	}
 	for at, o := range visibleOffsets(d.captured) {
-		d.Offsets = append(d.Offsets, OffsetDescription{
-			Topic:     at.Topic,
-			Partition: at.Index,
-			Offset:    o.offset,
-			Committed: time.UnixMilli(o.committedAt),
-			Metadata:  string(o.metadata),
-		})
+		described := OffsetDescription{Topic: at.Topic, Partition: at.Index}
+		if seek := deferred[at]; seek != nil {
+			described.Stored = new(o.offset)
+			o = seek.asCommit(o)
+		}
+		described.Offset = o.offset
+		described.Committed = time.UnixMilli(o.committedAt)
+		described.Metadata = string(o.metadata)
+		d.Offsets = append(d.Offsets, described)
 	}
 	d.captured = nil
+}
+
+// HasSubscriber reports whether a member subscribes to a topic, or may do so.
+func (d *Description) HasSubscriber(topic string) bool {
+	return slices.ContainsFunc(d.Members, func(m MemberDescription) bool { return m.maySubscribe(topic) })
+}
+
+// maySubscribe reports whether a member subscribes to a topic. If unsure it reports true, so that a command waits for
+// the member instead of announcing that nobody reads the topic.
+func (m *MemberDescription) maySubscribe(topic string) bool {
+	if slices.Contains(m.Topics, topic) {
+		return true
+	}
+	if m.Pattern == "" {
+		isNotKnownYet := len(m.Topics) == 0
+		return isNotKnownYet
+	}
+
+	matches, err := regexp.MatchString("^(?:"+m.Pattern+")$", topic)
+	return matches || err != nil
 }
 
 // Assignment returns the partitions in a ConsumerProtocolAssignment. It returns an empty list if b is malformed.

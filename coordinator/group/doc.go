@@ -20,7 +20,8 @@
 //
 //	restarts and retries  restart, resume, silence, session, consumer_delivery
 //	seeks and pauses      control, control_{audit,command,encoding,events,frameworks,members,record}
-//	                      pause, pause_{hold,removal,rules}, seek, seek_{guard,progress,reads,revocation}
+//	                      pause, pause_{hold,removal,rules}, seek
+//	                      seek_{guard,newcomers,progress,reads,revocation,verdict}
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
 //	ownership             edit, base, start, consumer_handover, static_handover
 //	diagnostics           activity, cause, classic_cause, commithistory, departures, describe, jumps, overview,
@@ -124,9 +125,9 @@
 //	          a position left           fetches the offset     a higher one
 //	Withheld ────────────────► Written ──────────────► Fetched ───────────► Committed
 //
-// Whether the owner reads from the new offset is judged by its Fetch requests, which its sidecar reports
-// (seek_reads.go). The seek ends as Ignored if it reads elsewhere, and as Replaced if a client outside the group
-// commits.
+// The owner's sidecar reports where it began to read (seek_reads.go). The seek is Ignored while it reads elsewhere, and
+// Replaced if a client outside the group commits. [Description.JudgeSeek] turns that into a verdict. Commits that may
+// be old positions are deferred (seek_guard.go), and reports show them in place of the stored offsets.
 //
 // # Diagnostics
 //

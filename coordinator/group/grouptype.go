@@ -2,6 +2,7 @@ package group
 
 import (
 	"iter"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -92,7 +93,8 @@ type machineBase struct {
 	causes    []Cause    // of the next rebalance
 	rebalance *Rebalance // in progress, or nil
 
-	departures []Departure // see State.TakeDepartures
+	reassignedAt time.Time   // when the last rebalance ended after which a consumer may have fetched records again
+	departures   []Departure // see State.TakeDepartures
 }
 
 // identity identifies a member of any group type.

@@ -110,9 +110,13 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 	return o, true
 }
 
-// Decode decodes the offsets. It does not access the State.
+// Decode decodes the offsets. A deferred commit takes the place of the stored one. It does not access the State.
 func (o *Overview) Decode() {
+	deferred := deferredCommits(o.Seeks)
 	for at, c := range visibleOffsets(o.captured) {
+		if seek := deferred[at]; seek != nil {
+			c = seek.asCommit(c)
+		}
 		o.Offsets = append(o.Offsets, OverviewOffset{at.Topic, at.Index, c.offset, c.committedAt})
 	}
 	o.captured = nil

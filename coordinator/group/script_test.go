@@ -44,7 +44,7 @@ import (
 //	control G, events G                         print its pauses and seeks, or its events
 //	watches                                     print the partitions whose Fetch requests the sidecars must report
 //	reads CLIENT orders/0:5 [start=S] [via=X]   report the offset that a client has last asked for
-//	log-end orders/0:5                          report where the log ended after a seek was written
+//	log-end orders/0:5                          report where the log ended after a rewind got its reader
 //	quiet                                       stop printing records
 //	state                                       print the groups, members, offsets and sessions
 //

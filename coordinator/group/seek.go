@@ -70,6 +70,8 @@ const (
 func (c *control) startSeek(s *State, cmd *Command) {
 	c.DeadlineMillis = cmd.DeadlineMillis
 	c.Removed = nil
+	c.ReplayCountsAt = c.replayCountsAt(s)
+	clear(c.newcomers)
 
 	certainty := assignmentsKnown
 	if c.Reassign || c.revocation.hasHolders() {

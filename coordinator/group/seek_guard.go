@@ -7,22 +7,25 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// An application may finish its batch while its client rejoins, and then commit its old position with the new
-// generation. Such a stale commit would undo a seek, so the seek's guard acknowledges these without storing them:
+// An application may finish old work after its client has rejoined, and commit it with the new generation: once after a
+// long batch, again and again, or as a rising series from a queue. Such a stale commit would undo a seek. So a guard
+// acknowledges commits below the target, and those of members that do not have the partition, without storing them.
 //
-//   - any commit from a member that has not fetched the offset;
-//   - after that, a commit below the new offset;
-//   - after a rewind, a commit at or past the old offset. That may also come from a consumer that has caught up, and
-//     most never repeat a commit. So it is deferred, and stored only once the consumer has asked for the records up to
-//     it, and has then committed nothing lower for settleAfter (seek_reads.go).
+// After a rewind, a stale commit can look exactly like a true one, and no Fetch request shows what the application has
+// finished. So the guard defers the commits of the partition's reader, until one of these shows that they are true:
 //
-// A commit past the point where the log ended when the seek was written cannot be stale. It ends the guard, as does a
-// deferred commit that is stored.
+//   - The reader is a process that has started after the seek (seek_newcomers.go).
+//   - It has committed past the point where the log ended when it got the partition.
+//   - It has committed below the old offset, and then higher. See Control.ReplayCountsAt for an exception.
+//
+// Only the last deferred commit is kept. It is dropped when the partition gets another reader.
 
 const (
-	settleAfter = time.Minute
 	// recentSeek is how long after a seek a commit from outside the group may still be a removed member's.
 	recentSeek = time.Minute
+	// queueDrainTime is how long an application may need for the records that it had queued at a rebalance. It is
+	// Kafka's default max.poll.interval.ms.
+	queueDrainTime = 5 * time.Minute
 )
 
 // noteFetch advances the guarded seeks in the partitions whose owner has sent the current OffsetFetch. Other clients,
@@ -45,8 +48,15 @@ func (c *control) noteFetch(s *State, req *kmsg.OffsetFetchRequestGroup, topic s
 			senders = c.possibleSenders(s, stringOrEmpty(req.MemberID))
 		}
 		ownerIndex := slices.IndexFunc(senders, func(id string) bool { return c.owns(id, p) })
-		if ownerIndex >= 0 {
-			c.setReader(s, seek, senders[ownerIndex])
+		if ownerIndex < 0 {
+			continue
+		}
+
+		owner := senders[ownerIndex]
+		c.setReader(s, seek, owner)
+		if seek.fetchedBy != readerID(owner) {
+			seek.fetchedBy = readerID(owner)
+			s.controlChanges++
 		}
 	}
 }
@@ -60,58 +70,18 @@ func (c *control) setReader(s *State, seek *Seek, member string) {
 	}
 }
 
-// commitKind is what a commit means for the seek in its partition.
-type commitKind uint8
-
-const (
-	neutralCommit  commitKind = iota // is stored, and says nothing about the seek
-	staleCommit                      // is dropped
-	outsideCommit                    // is stored, and replaces the seek
-	ignoringCommit                   // is stored; its sender works on, and has never fetched the offset
-	doubtfulCommit                   // is deferred
-	replayCommit                     // is stored; it lies between the offsets of a rewind
-	finalCommit                      // is stored, and ends the guard
-)
-
 // admitCommit advances the seek in the partition of a valid commit, and reports whether to store the commit. The client
 // gets a success either way.
 func (c *control) admitCommit(s *State, member, topic string, commit *kmsg.OffsetCommitRequestTopicPartition) bool {
 	seek := c.seekOf[Partition{topic, commit.Partition}]
-	if seek == nil {
+	if seek == nil || !seek.isInForce() {
 		return true
 	}
+
 	before := seek.progress()
-
-	// A member can get a partition without fetching its offset again, as when it has kept its position.
-	isNewOwner := seek.isGuarded() && seek.Phase != Written && !seek.isReader(member) && c.owns(member, seek.partition())
-	if isNewOwner {
-		seek.changeReader(member, s.now)
-	}
-
-	if seek.Phase == Written && c.owns(member, seek.partition()) {
-		seek.noteEarlyCommit(s.now)
-	}
-	if c.isBacklogProgress(s, seek, commit.Offset) {
-		c.backlogAdvancedAt[readerID(member)] = s.now
-	}
-
-	kind := c.classifyCommit(s, seek, member, commit.Offset)
-	switch kind {
-	case outsideCommit:
-		seek.becomeReplaced()
-	case ignoringCommit:
-		seek.becomeIgnored(s.now)
-	case doubtfulCommit:
-		seek.deferCommit(commit.Offset, stringOrEmpty(commit.Metadata))
-	case replayCommit:
-		seek.becomeReplayed()
-	case finalCommit:
-		seek.settle()
-	}
-
-	// A deferred commit is older than one that is stored, and must not overwrite it later.
-	isAdmitted := kind != staleCommit && kind != doubtfulCommit
+	isAdmitted := c.guardCommit(s, seek, member, commit)
 	if isAdmitted {
+		// A deferred commit is older than this one, and must not overwrite it later.
 		seek.dropDeferred()
 	}
 	if seek.progress() != before {
@@ -120,63 +90,45 @@ func (c *control) admitCommit(s *State, member, topic string, commit *kmsg.Offse
 	return isAdmitted
 }
 
-// classifyCommit returns what the current request's commit of an offset means for a seek. It changes nothing.
-func (c *control) classifyCommit(s *State, seek *Seek, member string, offset int64) commitKind {
-	// There is nothing to protect before the offset is written, or after the seek has failed.
-	if !seek.isInForce() {
-		return neutralCommit
+// guardCommit implements admitCommit for a seek that is in force.
+func (c *control) guardCommit(s *State, seek *Seek, member string, commit *kmsg.OffsetCommitRequestTopicPartition) bool {
+	switch {
+	case c.isFromOutside(s, seek):
+		seek.becomeReplaced()
+		return true
+	case seek.Settled:
+		return true
+	case commit.Offset < seek.Offset:
+		// Storing it could only repeat records.
+		return seek.Phase == Ignored
+	case !seek.isReader(member) && !c.owns(member, seek.partition()):
+		// kafka-go and Pekko commit for partitions that they no longer have.
+		return false
+	case commit.Offset == seek.Offset:
+		// This proves nothing: aiokafka commits it in the background, even while the application hangs.
+		return true
 	}
 
+	// A member can get a partition without fetching its offset, as when it has kept its position.
+	c.setReader(s, seek, member)
+	seek.noteCommit(commit.Offset)
+	if !c.isTrue(s, seek, member, commit.Offset) {
+		seek.deferCommit(commit.Offset, stringOrEmpty(commit.Metadata), s.now)
+		return false
+	}
+	seek.noteStored(commit.Offset)
+	return true
+}
+
+// isFromOutside reports whether the current commit is that of a tool or an assign() consumer, or of a member in a
+// partition that no member is going to read.
+func (c *control) isFromOutside(s *State, seek *Seek) bool {
 	isRecent := seek.age(s.now) < recentSeek
 	if c.group.machine().info().empty {
 		// A removed aiokafka consumer commits without a generation, which an empty group accepts.
-		if isRecent && c.wasRemoved(s.in.Client.ID) {
-			return staleCommit
-		}
-		return outsideCommit
+		return !isRecent || !c.wasRemoved(s.in.Client.ID)
 	}
-
-	switch {
-	case seek.Settled:
-		return neutralCommit
-	case seek.Phase == Written && seek.hasKeptPosition(offset, s.now) && c.owns(member, seek.partition()):
-		return ignoringCommit
-	case seek.Phase == Written && !isRecent && c.staysUnassigned(seek.partition()):
-		// No owner will ever fetch the offset, so the guard would drop these commits forever.
-		return outsideCommit
-	case !seek.isReader(member):
-		// kafka-go even commits for partitions that it no longer has.
-		return staleCommit
-	}
-	return seek.classifyReadersCommit(offset)
-}
-
-// classifyReadersCommit is classifyCommit for the member that has fetched the offset of a guarded seek.
-func (seek *Seek) classifyReadersCommit(offset int64) commitKind {
-	switch {
-	case offset < seek.Offset:
-		return staleCommit
-	case offset == seek.Offset:
-		// This proves nothing: aiokafka commits it in the background, even while the application hangs.
-		return neutralCommit
-	case !seek.isRewind() || seek.isNewRecord(offset):
-		return finalCommit
-	case offset < seek.From:
-		return replayCommit
-	}
-	return doubtfulCommit
-}
-
-// isBacklogProgress reports whether a commit shows work on records that the log had when the seek was written.
-func (c *control) isBacklogProgress(s *State, seek *Seek, offset int64) bool {
-	isInBacklog := seek.Offset < offset && (offset < seek.From || offset <= seek.logEnd)
-	if !isInBacklog {
-		return false
-	}
-
-	// Many clients repeat their last commit.
-	stored, _ := c.storedOffset(s, seek)
-	return offset != stored.offset && offset != seek.Deferred
+	return seek.Phase == Written && !isRecent && c.staysUnassigned(seek.partition())
 }
 
 // staysUnassigned reports whether a partition has no owner and is not going to get one, as when no member subscribes to
@@ -188,33 +140,17 @@ func (c *control) staysUnassigned(p Partition) bool {
 	return c.group.machine().info().state == stable.String()
 }
 
-// noteReached records that the reader has asked for the records up to its deferred commit, and stores that commit once
-// this has been true for settleAfter.
-func (c *control) noteReached(s *State, seek *Seek) {
-	seek.reader.reach(seek.Deferred, s.now)
+// isTrue reports whether the reader's commit past the target is known not to skip a part of the replay.
+func (c *control) isTrue(s *State, seek *Seek, reader string, offset int64) bool {
+	return !seek.isRewind() || c.newcomers[reader] || seek.isNewRecord(offset) || c.isReplaying(s, seek)
+}
 
-	// A consumer may fetch several partitions, and then work through them one at a time. If it has not begun this one,
-	// the time counts from its last progress in another.
-	quietSince := seek.reader.reachedAt
-	hasBegun := seek.reader.hasReplayed || seek.Deferred > seek.reader.reachedOffset
-	if advancedAt := c.backlogAdvancedAt[seek.Reader]; !hasBegun && advancedAt.After(quietSince) {
-		quietSince = advancedAt
-	}
-	if s.now.Sub(quietSince) < settleAfter {
-		return
-	}
-
-	// The commit is out of date if the offset has since been deleted, imported, or advanced at least as far.
-	stored, exists := c.storedOffset(s, seek)
-	if exists && !stored.imported && stored.offset < seek.Deferred {
-		s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Deferred, seek.reader.deferredMetadata)
-	}
-	seek.settle()
-	c.markProgress(s)
+func (c *control) isReplaying(s *State, seek *Seek) bool {
+	return seek.reader.hasReplayed && !s.now.Before(c.ReplayCountsAt)
 }
 
 // checkDeferredCommits drops the deferred commits of members that have left, whose replay may have been cut short. It
-// also handles the readers whose Fetch requests no sidecar reports: only a commit in the replay vouches for those.
+// stores those that have become true, because most clients never repeat a commit.
 func (c *control) checkDeferredCommits(s *State) {
 	if !slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.hasDeferred() }) {
 		return
@@ -231,8 +167,32 @@ func (c *control) checkDeferredCommits(s *State) {
 		case !isMember[seek.Reader]:
 			seek.dropDeferred()
 			c.markChanged(s)
-		case !seek.reader.isReported && seek.reader.hasReplayed:
-			c.noteReached(s, seek)
+		case c.isReplaying(s, seek) || seek.isObsolete(s.now):
+			c.storeDeferred(s, seek)
 		}
 	}
+}
+
+func (c *control) storeDeferred(s *State, seek *Seek) {
+	// The commit is out of date if the offset has since been deleted, imported, or advanced at least as far.
+	stored, exists := c.storedOffset(s, seek)
+	if exists && !stored.imported && stored.offset < seek.Deferred {
+		s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Deferred, seek.reader.deferredMetadata)
+	}
+	seek.noteStored(seek.Deferred)
+	seek.dropDeferred()
+	c.markChanged(s)
+}
+
+// replayCountsAt returns Control.ReplayCountsAt for a seek that begins now.
+func (c *control) replayCountsAt(s *State) time.Time {
+	switch b := c.group.runtime; {
+	case b == nil:
+		return time.Time{}
+	case b.rebalance != nil:
+		return s.now.Add(queueDrainTime)
+	case s.now.Sub(b.reassignedAt) < queueDrainTime:
+		return b.reassignedAt.Add(queueDrainTime)
+	}
+	return time.Time{}
 }

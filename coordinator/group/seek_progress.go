@@ -10,8 +10,8 @@ const (
 	// abandonSeekAfter is when a seek that is still Withheld is given up. One can be that old after a rollback to a
 	// version without seeks and another upgrade.
 	abandonSeekAfter = time.Hour
-	// guardRewindFor is how long after its fetch a rewind is kept if its guard does not end otherwise. No batch takes
-	// that long.
+	// guardRewindFor is how long after its fetch a rewind is kept if its guard does not end otherwise. Its deferred commit
+	// is then stored: no batch takes that long.
 	guardRewindFor = time.Hour
 	// reportSeekFor is how long any other seek is kept after its fetch.
 	reportSeekFor = 10 * time.Minute
@@ -24,10 +24,10 @@ type SeekPhase string
 const (
 	Withheld  SeekPhase = "releasing" // the partition is withheld until no member has it
 	Written   SeekPhase = "written"   // the offset is stored
-	Fetched   SeekPhase = "fetched"   // the partition's owner has fetched it
+	Fetched   SeekPhase = "fetched"   // the partition's owner has fetched it, or has begun to read
 	Committed SeekPhase = "committed" // and has then committed a higher one, which may be stale
 
-	Ignored  SeekPhase = "ignored"  // the owner has continued from its old position, and its commits count again
+	Ignored  SeekPhase = "ignored"  // for a while, the owner's client has only asked for other records
 	Replaced SeekPhase = "replaced" // a client outside the group has committed another offset
 )
 
@@ -43,10 +43,12 @@ type Seek struct {
 	Phase SeekPhase `json:"phase"`           // how far it has got
 	Since int64     `json:"since_ms"`        // Unix milliseconds when it was last requested, written or fetched
 	Start Start     `json:"start,omitempty"` // where its consumer began to read
+	// ReadsOn is set once a consumer that began at the target has asked for later records.
+	ReadsOn bool `json:"reads_on,omitempty"`
 	// Deferred is a commit that was acknowledged but is not stored, because it may be stale; or 0.
 	Deferred int64 `json:"deferred,omitempty"`
-	// Held takes the place of Deferred in the control record, and is never in a report. See encodeControl.
-	Held int64 `json:"held,omitempty"`
+	// OldDeferred is where 0.9.0 has stored Deferred. It is never in a report.
+	OldDeferred int64 `json:"held,omitempty"`
 	// Reader is a number for the member that has last consumed the partition, while the guard against stale commits lasts.
 	// It is a readerID.
 	Reader uint32 `json:"reader,omitempty"`
@@ -56,25 +58,36 @@ type Seek struct {
 	// The remaining fields are not replicated. Losing them in a failover only makes the guard and the report
 	// more cautious.
 	reader            readerEvidence
+	fetchedBy         uint32    // the readerID of the last owner that has fetched the offset
 	anyReaderReplayed bool      // a reader has committed an offset between those of a rewind
-	earlyCommitAt     time.Time // when an owner first committed without having fetched the offset
 	strayingSince     time.Time // when the owner was first reported to read elsewhere
-	logEnd            int64     // at some time after the offset was written
-	hasLogEnd         bool
-	watchID           uint64 // 0 until it is needed
+	watchID           uint64    // 0 until it is needed
+}
+
+// readerEvidence is what the guard knows about the reader of a seek.
+type readerEvidence struct {
+	// logEnd is from some time after it got the partition. An evicted client may have read on until then.
+	logEnd    int64
+	hasLogEnd bool
+
+	lastCommit       int64 // past the target; 0 if there is none
+	hasReplayed      bool  // it has committed below the old offset, and then higher
+	deferredMetadata string
+	deferredAt       time.Time
 }
 
 // seekProgress has the replicated fields of a Seek that its consumers change.
 type seekProgress struct {
 	phase    SeekPhase
 	start    Start
+	readsOn  bool
 	deferred int64
 	reader   uint32
 	settled  bool
 }
 
 func (seek *Seek) progress() seekProgress {
-	return seekProgress{seek.Phase, seek.Start, seek.Deferred, seek.Reader, seek.Settled}
+	return seekProgress{seek.Phase, seek.Start, seek.ReadsOn, seek.Deferred, seek.Reader, seek.Settled}
 }
 
 // readerID returns a short form of a member id.
@@ -149,90 +162,98 @@ func (seek *Seek) changeReader(member string, now time.Time) {
 	seek.reader = readerEvidence{}
 }
 
-// becomeFollowed records that an owner has asked for the records at the new offset.
-func (seek *Seek) becomeFollowed() { seek.Start = AtTarget }
+// becomeFollowed records that an owner has begun at the new offset.
+func (seek *Seek) becomeFollowed() {
+	seek.Start = AtTarget
+	if seek.Phase == Ignored {
+		seek.Phase = Fetched
+	}
+}
 
-// stray records that the owner has only asked for other records, and gives up on it after strayLimit.
+// stray records that the owner has only asked for other records. After strayLimit, the seek counts as ignored.
 func (seek *Seek) stray(now time.Time) {
 	seek.Start = Elsewhere
-
-	// An owner that has neither fetched the offset nor committed may not have noticed its assignment yet.
-	if seek.Phase == Written && seek.earlyCommitAt.IsZero() {
-		return
-	}
 	if seek.strayingSince.IsZero() {
 		seek.strayingSince = now
 	}
-	if now.Sub(seek.strayingSince) >= strayLimit {
-		seek.becomeIgnored(now)
+	if seek.Phase != Ignored && now.Sub(seek.strayingSince) >= strayLimit {
+		seek.Phase = Ignored
+		seek.Since = now.UnixMilli()
 	}
-}
-
-// noteEarlyCommit records a commit from an owner that has not fetched the offset.
-func (seek *Seek) noteEarlyCommit(now time.Time) {
-	if seek.earlyCommitAt.IsZero() {
-		seek.earlyCommitAt = now
-	}
-}
-
-// hasKeptPosition reports whether such a commit cannot be from a leftover batch.
-func (seek *Seek) hasKeptPosition(commit int64, now time.Time) bool {
-	return seek.isNewRecord(commit) || now.Sub(seek.earlyCommitAt) >= guardRewindFor
-}
-
-// becomeIgnored records that the owner does not read from the new offset.
-func (seek *Seek) becomeIgnored(now time.Time) {
-	seek.Phase = Ignored
-	seek.Since = now.UnixMilli()
-	seek.dropDeferred()
 }
 
 // becomeReplaced records that a client which does not consume the partition as a member has committed in it.
 func (seek *Seek) becomeReplaced() { seek.Phase = Replaced }
 
-// becomeReplayed records a commit between the offsets of a rewind.
-func (seek *Seek) becomeReplayed() {
-	seek.Phase = Committed
-	seek.anyReaderReplayed = true
-	seek.reader.hasReplayed = true
+// noteCommit records a commit of the reader past the target, stale or not. One commit below the old offset does not
+// show a replay: the reader may have had the partition before another member got further.
+func (seek *Seek) noteCommit(offset int64) {
+	if seek.Phase != Ignored {
+		seek.Phase = Committed
+	}
+	if offset < seek.From {
+		seek.anyReaderReplayed = true
+	}
+
+	if last := seek.reader.lastCommit; last != 0 && last < seek.From && last < offset {
+		seek.reader.hasReplayed = true
+	}
+	seek.reader.lastCommit = offset
 }
 
-// deferCommit keeps a commit that may be stale. One that is lower than the last shows that the last was.
-func (seek *Seek) deferCommit(offset int64, metadata string) {
-	if offset < seek.Deferred {
-		seek.dropDeferred()
+// noteStored records that a true commit is stored. The guard ends once the replay has reached the old offset.
+func (seek *Seek) noteStored(offset int64) {
+	if offset >= seek.From {
+		seek.Settled = true
 	}
-	seek.Phase = Committed
+}
+
+// deferCommit keeps a commit that may be stale.
+func (seek *Seek) deferCommit(offset int64, metadata string, now time.Time) {
 	seek.Deferred = offset
+	seek.reader.deferredAt = now
 	seek.reader.deferredMetadata = metadata
 }
 
-func (seek *Seek) dropDeferred() {
-	seek.Deferred = 0
-	seek.reader.forgetReached()
+func (seek *Seek) dropDeferred() { seek.Deferred = 0 }
+
+// deferredCommits returns the seeks that have one, by partition.
+func deferredCommits(seeks []Seek) (all map[Partition]*Seek) {
+	for i := range seeks {
+		if seek := &seeks[i]; seek.hasDeferred() {
+			if all == nil {
+				all = map[Partition]*Seek{}
+			}
+			all[seek.partition()] = seek
+		}
+	}
+	return all
 }
 
-// settle ends the guard after a commit that no stale one can follow.
-func (seek *Seek) settle() {
-	seek.Phase = Committed
-	seek.Settled = true
-	seek.dropDeferred()
+// asCommit returns what would replace the stored offset if the deferred commit were stored.
+func (seek *Seek) asCommit(stored committedOffset) committedOffset {
+	stored.offset = seek.Deferred
+	stored.metadata = []byte(seek.reader.deferredMetadata)
+	stored.committedAt = max(stored.committedAt, seek.reader.deferredAt.UnixMilli())
+	return stored
 }
 
 func (seek *Seek) setLogEnd(end int64) {
-	seek.logEnd = end
-	seek.hasLogEnd = true
+	seek.reader.logEnd = end
+	seek.reader.hasLogEnd = true
 }
 
-// isNewRecord reports whether a commit is known to cover a record that was produced after the offset was written.
+// isNewRecord reports whether a commit is known to cover a record that the reader cannot have had before the seek.
 func (seek *Seek) isNewRecord(commit int64) bool {
-	return seek.hasLogEnd && commit > max(seek.logEnd, seek.From)
+	return seek.reader.hasLogEnd && commit > max(seek.reader.logEnd, seek.From)
+}
+
+// needsLogEnd reports whether setLogEnd has yet to be called for the current reader.
+func (seek *Seek) needsLogEnd() bool {
+	return seek.guardsRewind() && seek.Reader != 0 && !seek.reader.hasLogEnd
 }
 
 func (seek *Seek) hasDeferred() bool { return seek.Deferred != 0 }
-
-// hasOffsetToStore reports whether the seek's own offset or a deferred commit is about to be stored.
-func (seek *Seek) hasOffsetToStore() bool { return seek.Phase == Withheld || seek.reader.hasReached() }
 
 // isRewind reports whether the seek may be meant to have records read again. A consumer is usually somewhat beyond its
 // stored offset, and can be anywhere if it has none.
@@ -240,13 +261,14 @@ func (seek *Seek) isRewind() bool {
 	return !seek.OnlyForward && (seek.Offset <= seek.From || seek.From < 0 || seek.Interrupts)
 }
 
+// movesNothingBack reports whether the consumer may have been at the target already.
+func (seek *Seek) movesNothingBack() bool { return !seek.isRewind() || seek.Offset == seek.From }
+
 // age returns how long ago the seek was last requested, written or fetched.
 func (seek *Seek) age(now time.Time) time.Duration { return now.Sub(time.UnixMilli(seek.Since)) }
 
-// isInForce reports whether the offset is written, and the seek has not failed.
-func (seek *Seek) isInForce() bool {
-	return seek.Phase == Written || seek.Phase == Fetched || seek.Phase == Committed
-}
+// isInForce reports whether the offset is written, and has not been replaced.
+func (seek *Seek) isInForce() bool { return seek.Phase != Withheld && seek.Phase != Replaced }
 
 // isGuarded reports whether the offset is protected from stale commits.
 func (seek *Seek) isGuarded() bool { return seek.isInForce() && !seek.Settled }
@@ -255,8 +277,8 @@ func (seek *Seek) guardsRewind() bool { return seek.isGuarded() && seek.isRewind
 
 // isWatched reports whether the sidecars must report the Fetch requests for the partition.
 func (seek *Seek) isWatched() bool {
-	awaitsStart := seek.isInForce() && seek.Start != AtTarget
-	return awaitsStart || seek.guardsRewind()
+	hasFollowed := seek.Start == AtTarget && (seek.ReadsOn || seek.Phase == Committed)
+	return seek.isInForce() && !hasFollowed
 }
 
 // isNeeded reports whether forgetting the seek could cost its offset, or records of its replay.

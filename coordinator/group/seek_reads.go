@@ -11,18 +11,22 @@ import (
 // Commits cannot show where a consumer reads, but its Fetch requests can, and they pass through its sidecar. So the
 // coordinator gives all sidecars a Watch for each seek that it has written, and they report Reads.
 
-// strayLimit is how long the owner's client may read elsewhere before the seek counts as ignored. The first such request
-// is no proof, because another consumer in the same process may have the same client id.
+// strayLimit is how long the owner's client may read elsewhere before the seek counts as ignored. Even that is no proof,
+// because another consumer behind the same sidecar may have the same client id.
 const strayLimit = 15 * time.Second
 
 // Watch asks the sidecars to report the Fetch requests for the partition of a seek.
 type Watch struct {
 	ID        uint64   `json:"id"`
+	Group     string   `json:"group"`
 	Topic     string   `json:"topic"`
 	TopicID   [16]byte `json:"topic_id,omitzero"`
 	Partition int32    `json:"partition"`
 	Offset    int64    `json:"offset"`           // the seek's
-	Reader    uint32   `json:"reader,omitempty"` // changes when another member takes over the partition
+	Reader    uint32   `json:"reader,omitempty"` // changes when another member fetches the offset
+	// AllowsLater is set if a consumer may begin past Offset. Java uses the response to a Fetch from before the seek if
+	// it was for that offset.
+	AllowsLater bool `json:"allows_later,omitempty"`
 }
 
 // Read is what one client of a sidecar has fetched since the sidecar got a Watch.
@@ -31,8 +35,8 @@ type Read struct {
 	Client string `json:"client"` // as in [Client]
 	Host   string `json:"host"`
 	Start  Start  `json:"start,omitempty"`
-	// Position is the lowest of the offsets that the client's connections have last asked for, or -1. Offsets below
-	// the seek's do not count.
+	// Position is the lowest of the offsets that those of the client's connections have last asked for which began at the
+	// target; or -1.
 	Position int64 `json:"position"`
 }
 
@@ -42,35 +46,9 @@ type Start string
 // The kinds of start.
 const (
 	UnseenStart Start = ""          // it has not begun, or no sidecar was watching when it did
-	AtTarget    Start = "target"    // it has asked for the records at the new offset
+	AtTarget    Start = "target"    // its first request was for the records at the new offset
 	Elsewhere   Start = "elsewhere" // so far, it has only asked for others
 )
-
-// readerEvidence is what the guard knows about the reader of a seek. It is not replicated: losing it in a failover only
-// makes the guard more cautious.
-type readerEvidence struct {
-	isReported  bool // its sidecar has reported a Read
-	hasReplayed bool // it has committed an offset between those of a rewind
-
-	// reachedAt is since when its Fetch requests have been at or past reachedOffset, a commit that was deferred. It is
-	// zero if they are not.
-	reachedAt        time.Time
-	reachedOffset    int64
-	deferredMetadata string
-}
-
-// reach records that the reader has asked for the records up to a deferred commit. Later ones do not restart the time,
-// or a consumer that keeps working would never have one stored.
-func (r *readerEvidence) reach(deferred int64, now time.Time) {
-	if !r.hasReached() {
-		r.reachedAt = now
-		r.reachedOffset = deferred
-	}
-}
-
-func (r *readerEvidence) hasReached() bool { return !r.reachedAt.IsZero() }
-
-func (r *readerEvidence) forgetReached() { r.reachedAt = time.Time{} }
 
 // watchID identifies the seek among those of all groups, on every sidecar.
 func (c *control) watchID(seek *Seek) uint64 {
@@ -82,13 +60,13 @@ func (c *control) watchID(seek *Seek) uint64 {
 	return seek.watchID
 }
 
-// eachWatched calls visit for every seek whose Fetch requests are of interest, in a stable order.
-func (s *State) eachWatched(visit func(Watch, *Seek)) {
+// eachSeek calls visit for every seek that is selected, in a stable order.
+func (s *State) eachSeek(isSelected func(*Seek) bool, visit func(*control, *Seek)) {
 	for _, id := range slices.Sorted(maps.Keys(s.controls)) {
 		c := s.controls[id]
 		for i := range c.Seeks {
-			if seek := &c.Seeks[i]; seek.isWatched() {
-				visit(Watch{c.watchID(seek), seek.Topic, seek.topicID(), seek.Partition, seek.Offset, seek.Reader}, seek)
+			if seek := &c.Seeks[i]; isSelected(seek) {
+				visit(c, seek)
 			}
 		}
 	}
@@ -96,29 +74,45 @@ func (s *State) eachWatched(visit func(Watch, *Seek)) {
 
 // Watches returns what the sidecars must watch. They must have it before any response of the same Effects is sent.
 func (s *State) Watches() (watches []Watch) {
-	s.eachWatched(func(w Watch, _ *Seek) { watches = append(watches, w) })
-	return watches
-}
-
-// ControlChanges counts the changes to pauses and seeks. Watches need not be called again while it stays the same.
-func (s *State) ControlChanges() uint64 { return s.controlChanges }
-
-// WatchesWithoutLogEnd returns the watches for which SetLogEnds has yet to be called.
-func (s *State) WatchesWithoutLogEnd() (watches []Watch) {
-	s.eachWatched(func(w Watch, seek *Seek) {
-		isUpstream := !s.cfg.LocalOffsetsTopic || w.Topic != OffsetsTopic
-		if isUpstream && !seek.hasLogEnd && !seek.Settled {
-			watches = append(watches, w)
-		}
+	s.eachSeek((*Seek).isWatched, func(c *control, seek *Seek) {
+		watches = append(watches, Watch{
+			ID: c.watchID(seek), Group: c.group.id, Topic: seek.Topic, TopicID: seek.topicID(), Partition: seek.Partition,
+			Offset: seek.Offset, Reader: seek.fetchedBy, AllowsLater: seek.movesNothingBack(),
+		})
 	})
 	return watches
 }
 
-// SetLogEnds stores high watermarks, by the id of their Watch. They must have been requested after WatchesWithoutLogEnd
-// returned it, in the same activation.
-func (s *State) SetLogEnds(ends map[uint64]int64) {
-	s.eachWatched(func(w Watch, seek *Seek) {
-		if end, found := ends[w.ID]; found {
+// ControlChanges counts the changes to pauses and seeks. Watches and MissingLogEnds need not be called again while it
+// stays the same.
+func (s *State) ControlChanges() uint64 { return s.controlChanges }
+
+// LogEndQuery asks where a log ends, for the current reader of a rewind.
+type LogEndQuery struct {
+	Partition
+	watch  uint64
+	reader uint32
+}
+
+func (c *control) logEndQuery(seek *Seek) LogEndQuery {
+	return LogEndQuery{seek.partition(), c.watchID(seek), seek.Reader}
+}
+
+// MissingLogEnds returns what SetLogEnds has yet to answer.
+func (s *State) MissingLogEnds() (queries []LogEndQuery) {
+	s.eachSeek((*Seek).needsLogEnd, func(c *control, seek *Seek) {
+		if isUpstream := !s.cfg.LocalOffsetsTopic || seek.Topic != OffsetsTopic; isUpstream {
+			queries = append(queries, c.logEndQuery(seek))
+		}
+	})
+	return queries
+}
+
+// SetLogEnds stores high watermarks. They must have been requested after MissingLogEnds returned the query, in the same
+// activation.
+func (s *State) SetLogEnds(ends map[LogEndQuery]int64) {
+	s.eachSeek((*Seek).needsLogEnd, func(c *control, seek *Seek) {
+		if end, found := ends[c.logEndQuery(seek)]; found {
 			seek.setLogEnd(end)
 		}
 	})
@@ -146,7 +140,8 @@ func (s *State) NoteReads(now time.Time, via string, reads []Read) Effects {
 
 // noteReads handles the reads of the members behind one sidecar, in the partitions that they own.
 func (c *control) noteReads(s *State, via string, reads map[readKey]Read) {
-	for member, from := range c.lastSenders() {
+	for member, history := range c.connectionHistories() {
+		from := history.sender
 		if from.via != via {
 			continue
 		}
@@ -167,21 +162,11 @@ func (c *control) noteReads(s *State, via string, reads map[readKey]Read) {
 func (c *control) noteRead(s *State, seek *Seek, owner string, read Read) {
 	before := seek.progress()
 	c.noteStart(s, seek, owner, read.Start)
+	if read.Start == AtTarget && read.Position > seek.Offset {
+		seek.ReadsOn = true
+	}
 	if seek.progress() != before {
 		c.markProgress(s)
-	}
-	if !seek.isReader(owner) {
-		return
-	}
-
-	seek.reader.isReported = true
-	if read.Position < seek.reader.reachedOffset {
-		seek.reader.forgetReached()
-	}
-
-	isReached := read.Position >= seek.Deferred || seek.reader.hasReached()
-	if seek.hasDeferred() && isReached {
-		c.noteReached(s, seek)
 	}
 }
 
@@ -193,9 +178,7 @@ func (c *control) noteStart(s *State, seek *Seek, owner string, start Start) {
 		seek.becomeFollowed()
 
 		// An application may look up its offsets with another client, so that no OffsetFetch was taken for its own.
-		if seek.Phase == Written {
-			seek.changeReader(owner, s.now)
-		}
+		c.setReader(s, seek, owner)
 	case seek.Start == Elsewhere:
 		seek.stray(s.now)
 	default:

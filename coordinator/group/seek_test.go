@@ -203,7 +203,7 @@ func (f *seekingFleet) read(c *consumer, r *positions) {
 	}
 	for _, p := range indexes(c.reads) {
 		stale, hasStale := r.stale[p]
-		hasStale = hasStale && f.now.Sub(r.lostAt[p]) < settleAfter
+		hasStale = hasStale && f.now.Sub(r.lostAt[p]) < queueDrainTime
 		delete(r.stale, p)
 		if hasStale && f.IntN(2) == 0 {
 			commit(p, stale)
@@ -320,9 +320,9 @@ func (w *world) readsOf(client, topic string, partition int32, start Start, posi
 // setLogEnd runs "log-end TOPIC/PARTITION:OFFSET".
 func (s *scriptRunner) setLogEnd(d *datadriven.TestData) {
 	at := parseTarget(d.CmdArgs[0].Key)
-	for _, watch := range s.state.WatchesWithoutLogEnd() {
-		if watch.Topic == at.Topic && watch.Partition == at.Partition {
-			s.state.SetLogEnds(map[uint64]int64{watch.ID: at.Offset})
+	for _, query := range s.state.MissingLogEnds() {
+		if query.Partition == at.partition() {
+			s.state.SetLogEnds(map[LogEndQuery]int64{query: at.Offset})
 		}
 	}
 }
@@ -354,6 +354,9 @@ func (s *scriptRunner) showControl(out *strings.Builder, id string) {
 		fmt.Fprintf(out, "%s/%d from %d to %d: %s, stored %d", seek.Topic, seek.Partition, seek.From, seek.Offset, seek.Phase, o.Offset)
 		if seek.Start != UnseenStart {
 			fmt.Fprintf(out, ", began at %s", seek.Start)
+		}
+		if seek.ReadsOn {
+			fmt.Fprint(out, ", reads on")
 		}
 		if seek.Settled {
 			fmt.Fprint(out, ", settled")
@@ -436,10 +439,9 @@ func TestLargeSeekWritesLittleAndStaysUndoable(t *testing.T) {
 	}
 }
 
-func TestDeferredCommitIsReadFromOlderRecordsButHiddenFromOlderSidecars(t *testing.T) {
-	older := encodeJSON(Control{Seeks: []Seek{{Phase: Committed, Deferred: 9}}})
-	newer := encodeControl(decodeControl(older))
-	if strings.Contains(string(newer), "deferred") || decodeControl(newer).Seeks[0].Deferred != 9 {
-		t.Errorf("%s has become %s", older, newer)
+func TestDeferredCommitIsReadFromTheRecordOfTheLastRelease(t *testing.T) {
+	stored := []byte("\x00\x01" + `{"seeks":[{"topic":"orders","phase":"committed","held":9}]}`)
+	if seek := decodeControl(stored).Seeks[0]; seek.Deferred != 9 || seek.OldDeferred != 0 {
+		t.Errorf("%s has become %+v", stored, seek)
 	}
 }

@@ -6,11 +6,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// Seeking returns the partitions whose committed offsets are not expected to advance because of a seek: it withholds
-// them from the members, or defers their commits.
+// Seeking returns the partitions that a seek withholds from the members, so that their offsets cannot advance.
 func Seeking(seeks []group.Seek) (all map[TopicPartition]bool) {
 	for i := range seeks {
-		if seek := &seeks[i]; seek.Phase == group.Withheld || seek.Deferred != 0 {
+		if seek := &seeks[i]; seek.Phase == group.Withheld {
 			if all == nil {
 				all = map[TopicPartition]bool{}
 			}

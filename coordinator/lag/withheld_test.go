@@ -57,12 +57,9 @@ func TestGroupIsPausedOnlyWhileARuleApplies(t *testing.T) {
 }
 
 func TestSeekingPartitionIsNotStalled(t *testing.T) {
-	for _, seek := range []group.Seek{{Phase: group.Withheld}, {Phase: group.Committed, Deferred: 9}} {
-		o := consumers(1, 5)
-		seek.Topic = "t"
-		o.Seeks = []group.Seek{seek}
-		newScanHarness(1, Config{}).expectStatus(t, 30, o, "moving")
-	}
+	o := consumers(1, 5)
+	o.Seeks = []group.Seek{{Target: group.Target{Topic: "t"}, Phase: group.Withheld}}
+	newScanHarness(1, Config{}).expectStatus(t, 30, o, "moving")
 }
 
 func TestOwnersLostAtOneOffsetAreCounted(t *testing.T) {

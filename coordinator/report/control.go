@@ -234,9 +234,12 @@ func (r *Report) seekSummary() (sentences []string) {
 			seekNames(seeks), r.ownerName(seeks[0])))
 	}
 	c := r.control()
-	if slices.ContainsFunc(c.Seeks, func(seek group.Seek) bool { return seek.Deferred != 0 }) {
-		sentences = append(sentences, "A commit at or past the offset that a seek replaced may be stale, "+
-			"so it is stored a minute after the consumer has fetched that far.", "Until then the lag is overstated.")
+	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Stored != nil }); i >= 0 {
+		o := &r.Offsets[i]
+		sentences = append(sentences,
+			fmt.Sprintf("Since a rewind, %s is committed at %s but stored at %s, where a restart would begin.",
+				partitionName(o), phrase.Thousands(o.Offset), phrase.Thousands(*o.Stored)),
+			"A commit is stored once it cannot be an old position, at the latest an hour after the seek.")
 	}
 	if len(c.Seeks) > 0 && len(c.Removed) > 0 {
 		sentences = append(sentences, "The last seek removed "+memberNames(c.Removed)+

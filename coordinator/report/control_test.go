@@ -52,8 +52,11 @@ func TestPausesAndSeeksAreExplained(t *testing.T) {
 					Since: now.Add(-4 * time.Second).UnixMilli()}},
 				Holding: []group.MemberName{{Client: "a"}}, Removed: []group.MemberName{{Client: "z"}},
 			}
-			if phase == group.Withheld || deferred != 0 {
+			if phase == group.Withheld {
 				r.Offsets[0].Status = "stalled"
+			}
+			if deferred != 0 {
+				r.Offsets[0].Offset, r.Offsets[0].Stored = deferred, new(int64(8))
 			}
 		}
 	}
@@ -81,7 +84,7 @@ func TestPausesAndSeeksAreExplained(t *testing.T) {
 			"A seek of t-0 to offset 8 has been waiting 4 seconds for a to revoke", "The last seek removed z",
 		}, []string{"stalled"}},
 		"written":  {seek(group.Written, 0), "moving", []string{"waits for a at 10.0.0.1 to fetch"}, nil},
-		"deferred": {seek(group.Committed, 50), "moving", []string{"is healthy", "lag is overstated"}, nil},
+		"deferred": {seek(group.Committed, 50), "moving", []string{"is healthy", "committed at 50 but stored at 8"}, nil},
 		"ignored": {seek(group.Ignored, 0), "moving", []string{"was ignored: a at 10.0.0.1 does not read"},
 			[]string{"is healthy"}},
 	})

@@ -63,6 +63,7 @@ var guaranteeTests = map[string][]string{
 	},
 	"No stale commit ends the replay of a live rewind.": {
 		"TestStaleCommitNeverEndsAReplay",
+		"TestIncidents",
 		"TestPekkoReplaysAllOfALongRewindThroughARebalance",
 	},
 	"A `groups` command that exits with 0 has made its whole change, and Kafka has it.": {

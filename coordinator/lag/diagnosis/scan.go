@@ -72,7 +72,7 @@ type Observation struct {
 	Offset      int64 // the committed offset, or -1
 	CommittedAt Time
 	Paused      bool
-	Seeking     bool // a seek withholds the partition, or defers its commits
+	Seeking     bool // a seek withholds the partition
 
 	Owner         string // the id of the member that has the partition, or ""
 	OwnerUnknown  bool   // an empty Owner means nothing, as during a rebalance

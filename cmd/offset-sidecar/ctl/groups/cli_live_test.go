@@ -128,7 +128,7 @@ func TestLiveSeekMovesRunningConsumer(t *testing.T) {
 			`g +t +1 +10 +7 +worker-7 .* replay 3\n`, "12 records to replay and 0 to skip",
 			"1 of 1 member", "add --execute")
 		out := g.expect("seek g --topic t:1 --to 4 --live --execute", exit.OK,
-			"(?s)t-1 revoked and written.*t-1 fetched.*t-1 committed", "1 of 1 partition followed", "a minute after")
+			"(?s)t-1 revoked and written.*t-1 fetched.*t-1 committed", "1 of 1 partition followed", "known to be from the replay")
 		g.awaitReads([4]int{10, 16, 10, 10})
 
 		_, undo, _ := strings.Cut(out, "To undo: offset-sidecar groups ")
@@ -151,6 +151,7 @@ func TestLiveSeekReportsWhatDoesNotFollow(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		g := startLiveGroup(t, kgo.DisableAutoCommit())
 		file := cmdtest.File(t, "offsets.csv", "g,t,0,8\ng,t,1,10\n")
+		g.consumer.PauseFetchPartitions(map[string][]int32{"t": {0}})
 		limit := 2 * time.Second
 		wait.NoError(t, func() error { // double --wait until it outlasts the rebalance
 			limit *= 2
@@ -164,6 +165,9 @@ func TestLiveSeekReportsWhatDoesNotFollow(t *testing.T) {
 			}
 			return nil
 		})
+
+		// A consumer that reads from the target has followed, even if it does not commit.
+		g.expect("seek g --topic t:1 --to 3 --live --execute", exit.OK, "1 of 1 partition followed", "has not committed yet")
 
 		address := " --bootstrap " + g.sidecar
 		see := "; see 'offset-sidecar groups describe" + address + " g'"
@@ -306,7 +310,7 @@ func TestResetOfStoppedGroupDiscardsDeferredCommit(t *testing.T) {
 			g.expect("seek blue --topic t --to 4 --execute", exit.OK)
 			file := cmdtest.File(t, "o.json", `[{"group":"g","topic":"t","partition":1,"offset":4,"metadata":"m"}]`)
 			args := strings.Replace(args, "FILE", file, 1)
-			g.expect("import "+file+" --live --execute", exit.OK, "a minute after")
+			g.expect("import "+file+" --live --execute", exit.OK, "known to be from the replay")
 			g.consumer.LeaveGroup()
 			g.expect(args, exit.OK)
 			g.expect("describe g --output json", exit.OK, `"deferred": ?10`)

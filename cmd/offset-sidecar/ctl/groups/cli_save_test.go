@@ -91,7 +91,7 @@ func TestLiveSeekSavesFromTheStoredOffset(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "gap.json")
 
 		// The consumer reads up to 10 again, but that commit is deferred, because it could be stale.
-		g.expect("seek g --topic t:1 --to 4 --live --execute", exit.OK, "a minute after")
+		g.expect("seek g --topic t:1 --to 4 --live --execute", exit.OK, "known to be from the replay")
 		g.expect("seek g --all-topics --to latest --execute --save "+path, exit.Partial, "add --live")
 		if _, err := os.Stat(path); err == nil {
 			t.Error("a refused seek has written the file")

@@ -37,10 +37,8 @@ type liveSeek struct {
 	state          *group.Description
 	lastPollFailed bool
 	owners         map[group.Partition]*group.MemberName // in state
-	// subscribedAt is when each topic was last seen to have a subscriber.
+	// subscribedAt is when each topic that had a subscriber at the start was last seen to have one.
 	subscribedAt map[string]time.Time
-	// working has the ids of the members that have committed in a partition of this seek.
-	working      map[string]bool
 	logCheckedAt time.Time
 	// hintAt is from when the members that keep the seek waiting are worth a hint.
 	hintAt time.Time
@@ -53,7 +51,6 @@ type liveSeek struct {
 func newLiveSeek(output progress, planned *offsets.Seek) *liveSeek {
 	cmd, state := planned.Command, planned.State
 	s := &liveSeek{progress: output, planned: planned, cmd: cmd, state: state, subscribedAt: map[string]time.Time{}}
-	s.working = map[string]bool{}
 	s.owners = ownersIn(state)
 	s.members = newMemberWatch(state, &s.cmd)
 
@@ -75,7 +72,7 @@ func newLiveSeek(output progress, planned *offsets.Seek) *liveSeek {
 		}
 		s.widest = append(s.widest, widest)
 
-		if hasSubscriber(state, target.Topic) {
+		if state.HasSubscriber(target.Topic) {
 			s.subscribedAt[target.Topic] = time.Now()
 		}
 	}
@@ -108,8 +105,6 @@ func (s *liveSeek) withheld() (targets []group.Target) {
 
 // isOpen reports whether the command still waits for a partition or a member.
 func (s *liveSeek) isOpen() bool { return len(s.pending()) > 0 || !s.members.isSettled() }
-
-func (s *liveSeek) isPaused(p *partitionSeek) bool { return s.state.Control.Pauses.Has(p.id()) }
 
 // changes returns the seek as one change for each partition, whatever its outcome.
 func (s *liveSeek) changes() (all []offsets.Change) {
@@ -170,13 +165,19 @@ func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 	s.state = state
 	s.owners = ownersIn(state)
 	s.members.observe(state)
-	s.noteWorking()
 	if removed := state.Control.Removed; len(removed) > 0 {
 		s.announce("removed", fmt.Sprintf("removed %s, which did not respond in time; "+
 			"restart any that is blocked", memberNames(removed)))
 	}
 
 	reports := seeksByPartition(state)
+	verdicts := state.JudgeSeek(&s.cmd)
+	for topic := range s.subscribedAt {
+		if state.HasSubscriber(topic) {
+			s.subscribedAt[topic] = time.Now()
+		}
+	}
+
 	takenBy := map[seekStep][]string{}
 	for _, p := range s.pending() {
 		reported, exists := reports[p.id()]
@@ -186,11 +187,11 @@ func (s *liveSeek) observe(state *group.Description) (hasAdvanced bool) {
 		case reported.Command != s.cmd.ID:
 			p.fail("a newer seek has replaced this one; " + seeCommand(s.invocation, "describe", s.group))
 		default:
-			taken := p.advance(reported, s.owners[p.id()])
+			taken := p.advance(reported, verdicts[p.id()], s.owners[p.id()])
 			for _, step := range taken {
 				takenBy[step] = append(takenBy[step], phrase.Partition(p.Topic, p.Partition))
 			}
-			s.judge(p, rejoinGrace)
+			s.conclude(p, false)
 		}
 	}
 
@@ -210,6 +211,10 @@ func (s *liveSeek) announceWait() {
 	}
 	if time.Now().After(s.hintAt) {
 		s.announce("hint", s.removalHint())
+	}
+	isElsewhere := func(p *partitionSeek) bool { return p.Phase == group.Ignored }
+	if slices.ContainsFunc(s.pending(), isElsewhere) {
+		s.announce("elsewhere", "a consumer has only asked for other records so far; it may keep its own offsets")
 	}
 	if len(s.pending()) == 0 {
 		s.announceMissing(s.members)
@@ -233,7 +238,7 @@ func (s *liveSeek) checkLogs(ctx context.Context, k *remote.Kafka) {
 	for _, p := range s.pending() {
 		if deleted[p.Topic] {
 			p.fail(deletedFailure)
-		} else if p.Phase == group.Fetched {
+		} else if successes[p.verdict].needsEmptyTail {
 			fetched = append(fetched, p)
 			fetchedTopics[p.Topic] = true
 		}
@@ -248,7 +253,10 @@ func (s *liveSeek) checkLogs(ctx context.Context, k *remote.Kafka) {
 	}
 	for _, p := range fetched {
 		if end, err := endOf(p.Topic, p.Partition); err == nil {
-			p.judgeByLogEnd(ctx, k, end)
+			p.checkTail(ctx, k, end)
+		}
+		if p.outcome == seekPending {
+			s.conclude(p, false)
 		}
 	}
 }
@@ -280,9 +288,7 @@ func (s *liveSeek) stopWaiting(ctx context.Context) {
 			continue
 		}
 
-		// A partition that was only waiting for its consumers to come back has succeeded.
-		const noGrace = 0
-		s.judge(p, noGrace)
+		s.conclude(p, true)
 		if p.outcome == seekPending {
 			p.fail(fmt.Sprintf("after --wait %v, %s", controlWait(s.invocation), s.whyPending(p)))
 		}

@@ -71,24 +71,10 @@ func (s *liveSeek) plannedRows() []offsetRow {
 func (s *liveSeek) finalRows() []offsetRow {
 	rows := s.plannedRows()
 	for i, p := range s.partitions {
-		rows[i].State = s.finalState(p)
+		rows[i].State = p.state
 		rows[i].Detail = s.resultText(p)
 	}
 	return rows
-}
-
-func (s *liveSeek) finalState(p *partitionSeek) rowState {
-	switch {
-	case p.outcome == seekFailed:
-		return rowNotFollowed
-	case p.Phase == group.Committed:
-		return rowFollowed
-	case p.isQueued:
-		return rowQueued
-	case s.isPaused(p):
-		return rowPaused
-	}
-	return rowWritten
 }
 
 // printResult prints the outcome of a seek that has ended in every partition.
@@ -119,7 +105,8 @@ func (s *liveSeek) printResult(rows []offsetRow) {
 			"A seek does not unblock a consumer that hangs: restart it.\n", phrase.Quantity(unread, "partition"))
 	}
 	if slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.Deferred != 0 }) {
-		phrase.Fprintf(out, "After a rewind, the stored offsets can lag until a minute after the replay.\n")
+		phrase.Fprintf(out, "The consumers' commits are stored once they are known to be from the replay. "+
+			"Until then, a restart begins the replay again.\n")
 	}
 	s.printUndo()
 }

@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -30,26 +29,6 @@ func subscribedTopics(d *group.Description) []string {
 	}
 	slices.Sort(topics)
 	return slices.Compact(topics)
-}
-
-// hasSubscriber reports whether a member subscribes to a topic, or may do so.
-func hasSubscriber(d *group.Description, topic string) bool {
-	return slices.ContainsFunc(d.Members, func(m group.MemberDescription) bool { return maySubscribe(&m, topic) })
-}
-
-// maySubscribe reports whether a member subscribes to a topic. If unsure it reports true, so that a command waits for
-// the member instead of announcing that nobody reads the topic.
-func maySubscribe(m *group.MemberDescription, topic string) bool {
-	if slices.Contains(m.Topics, topic) {
-		return true
-	}
-	if m.Pattern == "" {
-		isNotKnownYet := len(m.Topics) == 0
-		return isNotKnownYet
-	}
-
-	matches, err := regexp.MatchString("^(?:"+m.Pattern+")$", topic)
-	return matches || err != nil
 }
 
 // blockers returns the members for which a command waits: those that hold up a rebalance, or else those that have not

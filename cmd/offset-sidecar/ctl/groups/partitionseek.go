@@ -17,14 +17,16 @@ type partitionSeek struct {
 	// owner is the last member that was seen to have the partition, or nil.
 	owner *group.MemberName
 
-	outcome seekOutcome
-	// explanation is how the seek has succeeded, or why it has failed and what to do.
-	explanation string
-	// isQueued is set if it has succeeded because its owner works on another partition first.
-	isQueued bool
+	verdict      group.Verdict
+	verdictSince time.Time
 
-	// fetchedAt is when the seek was first seen in that phase.
-	fetchedAt time.Time
+	outcome seekOutcome
+	// state and explanation are how the seek has succeeded, or why it has failed and what to do.
+	state       rowState
+	explanation string
+
+	// hasEmptyTail is set if the log had nothing to read at the target when it ended at checkedEnd.
+	hasEmptyTail bool
 	// checkedEnd is the log end offset at which the log was last searched for a record to read, or offsets.None.
 	checkedEnd int64
 }
@@ -60,11 +62,12 @@ func newPartitionSeek(target group.Target, from int64, owner *group.MemberName) 
 }
 
 // advance stores a report, and returns the steps taken since the last one. A poll can find several at once.
-func (p *partitionSeek) advance(reported group.Seek, owner *group.MemberName) (taken []seekStep) {
+func (p *partitionSeek) advance(reported group.Seek, verdict group.Verdict, owner *group.MemberName) (taken []seekStep) {
 	previous := stepIndex(p.Phase)
 	current := stepIndex(reported.Phase)
-	if reported.Phase == group.Fetched && p.Phase != group.Fetched {
-		p.fetchedAt = time.Now()
+	if verdict != p.verdict {
+		p.verdict = verdict
+		p.verdictSince = time.Now()
 	}
 	p.Seek = reported
 
@@ -79,13 +82,15 @@ func (p *partitionSeek) advance(reported group.Seek, owner *group.MemberName) (t
 	return seekSteps[previous+1 : current+1]
 }
 
-func (p *partitionSeek) succeed(how string) {
+func (p *partitionSeek) succeed(how success) {
 	p.outcome = seekSucceeded
-	p.explanation = how
+	p.state = how.state
+	p.explanation = how.text
 }
 
 func (p *partitionSeek) fail(why string) {
 	p.outcome = seekFailed
+	p.state = rowNotFollowed
 	p.explanation = why
 }
 

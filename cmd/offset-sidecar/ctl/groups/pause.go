@@ -193,7 +193,7 @@ func (p *pauseChange) checkTargets(ctx context.Context, d *group.Description) er
 		if _, err := describeSelected(ctx, p.client.Kafka, selection{t}); err != nil {
 			return err
 		}
-		if p.cmd.Action == group.PauseAction && len(d.Members) > 0 && !hasSubscriber(d, t.Topic) {
+		if p.cmd.Action == group.PauseAction && len(d.Members) > 0 && !d.HasSubscriber(t.Topic) {
 			p.announceWarning(t.Topic, "no member subscribes to topic "+t.Topic)
 		}
 	}
@@ -395,7 +395,7 @@ func (p *pauseChange) hasTakenEffect(d *group.Description) bool {
 	// A partition whose subscribers have all left will not get an owner.
 	owners := ownersIn(d)
 	awaitsOwner := func(partition group.Partition) bool {
-		return hasSubscriber(d, partition.Topic) && !isHeldBack(d, partition) && owners[partition] == nil
+		return d.HasSubscriber(partition.Topic) && !isHeldBack(d, partition) && owners[partition] == nil
 	}
 	return !slices.ContainsFunc(p.resumed, awaitsOwner)
 }

@@ -94,6 +94,13 @@ func topicsToPeek(targets selection, committed kadm.OffsetResponses, r *report.R
 // assess copies from the sidecars' report whether the partition is paused or not advancing, and for how long. What the
 // report says about one offset is ignored if the group has moved on from it.
 func (p *peekedPartition) assess(r *report.Report) {
+	// After a rewind, the consumer is at its deferred commit.
+	for _, o := range r.Offsets {
+		if o.Topic == p.Topic && o.Partition == p.Partition && o.Stored != nil {
+			p.Committed = o.Offset
+		}
+	}
+
 	// The partition may only be waiting for the next automatic commit, so a more definite status replaces this one.
 	if i := slices.IndexFunc(r.Stuck, p.isStuckAt); i >= 0 {
 		p.Status = "waiting"

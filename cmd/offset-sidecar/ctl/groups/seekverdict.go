@@ -3,103 +3,78 @@ package groups
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// A consumer has followed a live seek if it has asked for the records at the new offset, which its sidecar sees, and
-// has then committed. The first alone is not enough, because the client of a hung application can still fetch. If no
-// sidecar saw where it began, the commit must be one that it would not have sent from its old position.
+// Package group judges a live seek. This file says how long the command waits for a better verdict, and puts it in words.
 
-// firstReadGrace is how long a consumer with nothing to read has to show that it reads elsewhere.
-const firstReadGrace = 15 * time.Second
+// success is how a seek ends well.
+type success struct {
+	state rowState
+	text  string
+	// patience is how long the verdict must stand, because a better one usually follows.
+	patience time.Duration
+	// needsEmptyTail is set if the verdict is a success only with nothing to read at the target.
+	needsEmptyTail bool
+}
 
-// judge ends the seek in a partition if the group's state decides it. grace is how long to wait for a subscriber.
-func (s *liveSeek) judge(p *partitionSeek, grace time.Duration) {
-	isSubscribed := hasSubscriber(s.state, p.Topic)
-	if isSubscribed {
-		s.subscribedAt[p.Topic] = time.Now()
-	}
+// signTime is how long most consumers take to commit, or to show where they read.
+const signTime = 15 * time.Second
 
-	switch p.Phase {
-	case group.Committed:
-		if s.hasFollowed(p) {
-			p.succeed("committed")
-		}
-	case group.Fetched:
-		// A consumer may work through one partition's backlog before the next, which can take longer than any --wait.
-		if p.Start == group.AtTarget && p.owner != nil && s.working[p.owner.ID] {
-			p.isQueued = true
-			p.succeed("fetched; queued behind another partition")
-		}
-	case group.Ignored:
+var successes = map[group.Verdict]success{
+	group.HasCommitted:   {state: rowFollowed, text: "committed"},
+	group.ReadsOn:        {state: rowFollowed, text: "reads from there; has not committed yet", patience: signTime},
+	group.IsQueued:       {state: rowQueued, text: "fetched; queued behind another partition"},
+	group.WaitsThere:     {state: rowWritten, text: "fetched; nothing to read yet", needsEmptyTail: true},
+	group.MayWaitThere:   {state: rowWritten, text: "fetched; nothing to read yet", needsEmptyTail: true, patience: signTime},
+	group.IsPaused:       {state: rowPaused, text: "written; the partition is paused"},
+	group.IsUnsubscribed: {state: rowWritten, text: "written; no member subscribes to the topic", patience: rejoinGrace},
+}
+
+// conclude ends the seek in a partition if its verdict is final. At the end of --wait, no better one can follow.
+func (s *liveSeek) conclude(p *partitionSeek, isLastChance bool) {
+	how, isGood := successes[p.verdict]
+	switch {
+	case p.verdict == group.HasIgnored:
 		p.fail(p.ignoredFailure())
-	case group.Replaced:
+	case p.verdict == group.WasReplaced:
 		p.fail("a client that is not a member has committed another offset; " +
 			"stop the tool or the consumer that uses assign(), and repeat the command")
-	case group.Written:
-		// The offset is stored. If no consumer is going to fetch it, there is nothing more to wait for.
-		if s.isPaused(p) {
-			p.succeed("written; the partition is paused")
-		} else if !isSubscribed {
-			s.judgeUnsubscribed(p, grace)
-		}
+	case !isGood || how.needsEmptyTail && !p.hasEmptyTail:
+	case p.verdict == group.IsUnsubscribed:
+		s.concludeUnsubscribed(p, how, isLastChance)
+	case isLastChance || time.Since(p.verdictSince) >= how.patience:
+		p.succeed(how)
 	}
 }
 
-// hasFollowed reports whether the consumer that has committed in a partition is known to read from the new offset.
-func (s *liveSeek) hasFollowed(p *partitionSeek) bool {
-	if p.Start != group.UnseenStart {
-		return p.Start == group.AtTarget
+// concludeUnsubscribed waits only for consumers that the command has seen.
+func (s *liveSeek) concludeUnsubscribed(p *partitionSeek, how success, isLastChance bool) {
+	if !isLastChance && time.Since(s.subscribedAt[p.Topic]) < how.patience {
+		s.announce("rejoin", fmt.Sprintf("waiting up to %v for the consumers to rejoin", how.patience))
+		return
 	}
-	return p.Offset >= p.From || slices.Contains(s.state.Control.Replayed, p.id())
+	if len(s.state.Members) == 0 {
+		how.text = "written; the group has no members"
+	}
+	p.succeed(how)
 }
 
-// noteWorking records the members that have committed past the new offset in any partition of this seek.
-func (s *liveSeek) noteWorking() {
-	for _, seek := range s.state.Control.Seeks {
-		if seek.Command != s.cmd.ID || seek.Phase != group.Committed {
-			continue
-		}
-		if owner := s.owners[partitionOf(seek.Target)]; owner != nil {
-			s.working[owner.ID] = true
-		}
-	}
-}
-
-// judgeUnsubscribed ends a written seek once its topic has had no subscriber for the grace period.
-func (s *liveSeek) judgeUnsubscribed(p *partitionSeek, grace time.Duration) {
-	switch {
-	case time.Since(s.subscribedAt[p.Topic]) < grace:
-		s.announce("rejoin", fmt.Sprintf("waiting up to %v for the consumers to rejoin", grace))
-	case len(s.state.Members) == 0:
-		p.succeed("written; the group has no members")
-	default:
-		p.succeed("written; no member subscribes to the topic")
-	}
-}
-
-// judgeByLogEnd ends a seek whose offset has been fetched, if the log has nothing to read there. The consumer then has
-// nothing to commit, so the seek would never reach its last phase.
-func (p *partitionSeek) judgeByLogEnd(ctx context.Context, k *remote.Kafka, end int64) {
+// checkTail finds out whether the log has anything to read at the target. Without that, no commit will come.
+func (p *partitionSeek) checkTail(ctx context.Context, k *remote.Kafka, end int64) {
 	if p.Offset > end {
 		p.fail(deletedFailure)
 		return
 	}
 
-	isUnopposed := p.Start == group.UnseenStart && time.Since(p.fetchedAt) >= firstReadGrace
-	if p.Start != group.AtTarget && !isUnopposed {
-		return
-	}
-
 	// Records are fetched again only if the log has changed.
-	if end != p.checkedEnd && isTailEmpty(ctx, k, p.Target, end) {
-		p.succeed("fetched; nothing to read yet")
+	if end != p.checkedEnd {
+		p.hasEmptyTail = isTailEmpty(ctx, k, p.Target, end)
+		p.checkedEnd = end
 	}
-	p.checkedEnd = end
 }
 
 func (p *partitionSeek) ignoredFailure() string {
@@ -113,12 +88,12 @@ func (s *liveSeek) whyPending(p *partitionSeek) string {
 	switch {
 	case s.lastPollFailed:
 		return "the sidecars stopped responding; they continue the seek when they are back"
-	case p.Start == group.Elsewhere:
+	case p.verdict == group.ReadsElsewhere:
 		return p.ignoredFailure()
-	case p.Phase == group.Committed:
+	case p.verdict == group.MayBeStale:
 		return p.ownerName() + " has committed its old position, and no sidecar has seen it ask for the new offset; " +
 			"check its output. Its sidecar may have restarted, or may need an upgrade. The seek continues"
-	case p.Phase == group.Fetched:
+	case p.verdict == group.WaitsThere || p.verdict == group.MayWaitThere:
 		return p.ownerName() + " has fetched the offset but not committed from there; " +
 			"restart it if it is blocked. It may also commit rarely"
 	case len(waiting) > 0:
