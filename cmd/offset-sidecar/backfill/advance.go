@@ -75,8 +75,8 @@ func (p *plan) advance(c *subcommand.Invocation, finished rangefile.Ranges) erro
 	ctx, stop := c.Interruptible()
 	defer stop()
 	if err := b.client.Advance(ctx, finished, audit.Author(c)); err != nil {
-		return fmt.Errorf("the group could not be moved past the finished offsets: %w\nIt repeats them, unless this succeeds:\n  %s",
-			err, c.AddNext("advance", command))
+		return fmt.Errorf("the group could not be moved past the finished offsets: %w\n"+
+			"It repeats them, unless this succeeds:\n  %s", err, c.AddNext("advance", command))
 	}
 	p.result.Advanced = finished.ForOutput()
 	fmt.Fprintf(c.Stdout, "Moved group %s past %v.\n", phrase.Group(p.group), finished)

@@ -51,7 +51,8 @@
 //
 // # Range files
 //
-// A seek can save what it skips (save.go, savecommitted.go), and says how to backfill that (backfillhint.go). 'groups range' (range.go)
-// finds a group's backlog (rangebacklog.go), or the offsets of a window: by the records' timestamps (rangewritten.go), or
-// from the histories that an undo reads (rangehistory.go, rangeprocessed.go).
+// A seek can save what it skips (save.go, savecommitted.go), and says how to backfill that (backfillhint.go).
+//
+// 'groups range' (range.go) finds a group's backlog (rangebacklog.go), or the offsets of a window: by the records'
+// timestamps (rangewritten.go), or from the histories that an undo reads (rangehistory.go, rangeprocessed.go).
 package groups

@@ -69,7 +69,8 @@ type groupTopic struct{ group, topic string }
 // dropOtherLogs removes the positions in the topics that may have other records at those offsets, and adds them to
 // skips.
 func dropOtherLogs(
-	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, source *remote.Kafka, all []offsets.Position, skips *offsets.Skipped,
+	ctx context.Context, c *subcommand.Invocation, k *remote.Kafka, source *remote.Kafka,
+	all []offsets.Position, skips *offsets.Skipped,
 ) ([]offsets.Position, error) {
 	targetTopics, err := k.DescribeTopics(ctx, offsets.TopicsOf(all))
 	if err != nil {
@@ -130,7 +131,8 @@ func dropOtherLogs(
 // refuse adds each group of the positions to skips, with the commands that move it instead. problem says what is
 // wrong with the records, given a group's first position.
 func (l *logComparison) refuse(
-	ctx context.Context, c *subcommand.Invocation, refused []offsets.Position, skips *offsets.Skipped, problem func(offsets.Position) string,
+	ctx context.Context, c *subcommand.Invocation, refused []offsets.Position, skips *offsets.Skipped,
+	problem func(offsets.Position) string,
 ) {
 	groups := offsets.ByGroup(refused)
 	for _, id := range slices.Sorted(maps.Keys(groups)) {

@@ -69,7 +69,8 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 		skipsAhead := target.kind == byDistance && target.offset > 0
 		if skipsAhead && len(wanted) > 1 {
 			c.Warnf("--to %s skips records in each of %d partitions; "+
-				"to skip one bad record, use --topic %s:PARTITION\n", c.String("to"), len(wanted), phrase.ShellQuote(wanted[0].Topic))
+				"to skip one bad record, use --topic %s:PARTITION\n",
+				c.String("to"), len(wanted), phrase.ShellQuote(wanted[0].Topic))
 		}
 		return wanted, err
 	}

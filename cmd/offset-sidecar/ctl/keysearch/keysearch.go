@@ -24,7 +24,7 @@ const (
 	// maxSearchBytes limits one round of reading a topic.
 	maxSearchBytes = 16 << 20
 
-	// maxBatchBytes limits a batch that a worker decodes, after decompression. It holds several copies of that.
+	// maxBatchBytes limits a batch that a worker decodes, after decompression. It keeps several copies of that.
 	maxBatchBytes = 16 << 20
 	// maxKeyBatchBytes replaces that by key, where a larger batch cannot be delivered whole, but little of it is copied.
 	maxKeyBatchBytes = 32 << 20

@@ -214,7 +214,8 @@ func (s *State) refuseFile(file rangefile.File, span rangefile.Range) error {
 		s.describeOffset(span), span.Start, span.Stop-1)
 	passed := slices.DeleteFunc(file.Ranges.Spans(), func(r rangefile.Range) bool { return !s.isPast(r) })
 	if file.Origin.IsBacklog() || !s.isPast(span) {
-		return fmt.Errorf("%s. Replace the file with --group %s, which takes the present backlog", problem, phrase.ShellQuote(s.Group))
+		return fmt.Errorf("%s. Replace the file with --group %s, which takes the present backlog",
+			problem, phrase.ShellQuote(s.Group))
 	}
 
 	if file.Origin == rangefile.FromSeek {

@@ -61,7 +61,7 @@ func (c Condition) whyNotStopped(s *State) string {
 	case !c.AssumesPaused:
 		return members + ". It is paused, but nothing shows that a paused consumer has finished the records that it " +
 			"had fetched: add --assume-paused if you know that"
-	case len(s.Holding) > 0:
+	case len(s.Revoking) > 0:
 		return members + ", of which some have not yet given up the paused partitions"
 	}
 	return ""
@@ -79,7 +79,7 @@ func (s *State) HowToStop() string {
 		"'backfill --bootstrap' with the address of one of them needs no release"
 }
 
-// Check returns a failure with the cause part.Unordered unless the condition holds.
+// Check returns a failure with the cause part.Unordered unless the condition is met.
 func (c Condition) Check(s *State) error {
 	if err := c.CheckStopped(s); err != nil {
 		return part.Failuref(part.Unordered, "%v", err)
@@ -126,7 +126,7 @@ func (c *Client) Verify(ctx context.Context, condition Condition) (*State, error
 	return s, condition.Check(s)
 }
 
-// Await returns nil if the condition holds from now until a time. Production can work on after it has left its group, and
+// Await returns nil if the condition is met from now until a time. Production can work on after it has left its group, and
 // so no copy may start before that. An outage delays the result by at most patience.
 func (c *Client) Await(ctx context.Context, condition Condition, until time.Time, patience time.Duration) error {
 	for {
@@ -142,7 +142,7 @@ func (c *Client) Await(ctx context.Context, condition Condition, until time.Time
 	}
 }
 
-// AwaitBreach returns the failure once the condition no longer holds, or nil when ctx is done. It outlasts any outage.
+// AwaitBreach returns the failure once the condition is no longer met, or nil when ctx is done. It outlasts any outage.
 func (c *Client) AwaitBreach(ctx context.Context, condition Condition) *part.Failure {
 	for sleep.For(ctx, watchInterval) {
 		_, err := c.Verify(ctx, condition)

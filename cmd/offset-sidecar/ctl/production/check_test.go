@@ -40,7 +40,7 @@ func TestGroupMustBeStoppedAtTheStarts(t *testing.T) {
 		"assumed to be paused":   {assumed, State{Claims: claim, Pauses: paused}, ""},
 		"paused at its sidecars": {strict, State{Consumers: consumer, IsCoordinated: true, Pauses: paused}, "--assume-paused"},
 		"still holding": {assumed, State{
-			Consumers: consumer, IsCoordinated: true, Pauses: paused, Holding: make([]group.MemberName, 1),
+			Consumers: consumer, IsCoordinated: true, Pauses: paused, Revoking: make([]group.MemberName, 1),
 		}, "not yet given up"},
 		"one partition paused": {assumed, State{Claims: claim, Pauses: group.Pauses{{Topic: "t"}}}, "not paused in t-1"},
 		"a time limit":         {assumed, State{Claims: claim, Pauses: timed}, "ends at"},

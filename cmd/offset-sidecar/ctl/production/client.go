@@ -85,10 +85,10 @@ type State struct {
 	Claims []string
 	Pauses group.Pauses
 
-	// IsCoordinated is set if the snapshot comes from the sidecars that coordinate the group. Holding then has the consumers
+	// IsCoordinated is set if the snapshot comes from the sidecars that coordinate the group. Revoking then has the consumers
 	// that may still read a paused partition.
 	IsCoordinated bool
-	Holding       []group.MemberName
+	Revoking      []group.MemberName
 
 	address []string
 }
@@ -144,7 +144,7 @@ func (c *Client) readControl(ctx context.Context, s *State) error {
 	if err == nil {
 		s.IsCoordinated = true
 		s.Pauses = described.Control.Pauses
-		s.Holding = described.Control.Holding
+		s.Revoking = described.Control.Holding
 	}
 	return nil
 }
