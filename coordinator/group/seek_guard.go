@@ -74,8 +74,12 @@ func (c *control) setReader(s *State, seek *Seek, member string) {
 // gets a success either way.
 func (c *control) admitCommit(s *State, member, topic string, commit *kmsg.OffsetCommitRequestTopicPartition) bool {
 	seek := c.seekOf[Partition{topic, commit.Partition}]
-	if seek == nil || !seek.isInForce() {
+	switch {
+	case seek == nil || seek.Phase == Replaced:
 		return true
+	case seek.Phase == Withheld:
+		// The replay that this seek interrupts may not be finished, and From must show that.
+		return !seek.Interrupts
 	}
 
 	before := seek.progress()

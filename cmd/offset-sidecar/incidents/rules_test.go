@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // The rules, as a failure names them.
@@ -194,7 +195,8 @@ func (a *application) checkVerdict(r *result) {
 			isIgnored = isIgnored || l.hasIgnored(row, r.period)
 		})
 	}
-	if isFollowed && r.code != 0 {
+	isBlamed := slices.ContainsFunc(r.Offsets, func(row offsetRow) bool { return row.State == "not_followed" })
+	if isFollowed && (isBlamed || r.code == exit.Failed) {
 		a.w.fail(ruleFollowed, "%s has followed, but the seek has exited with %d: %s", a.group, r.code, r.Error)
 	}
 	if isIgnored && r.code == 0 && !a.w.hasNamesake(a) {
@@ -326,7 +328,9 @@ func (a *application) checkWorked(file rangefile.File, window period, r *result)
 				if !isInWindow || done.offset < start || has(file, p, done.offset) {
 					continue
 				}
-				if l.wasCommitted(done, r.from) {
+				// Kafka stores a stale commit, which then covers records before they are processed.
+				mayBeEarly := a.repeatsOldOffsets() && a.w.wasHandedOverAfter(a.w.started)
+				if l.wasCommitted(done, r.from) && !mayBeEarly {
 					a.w.fail(ruleWorked, "record %d of partition %d was finished at %s, but the file has %v",
 						done.offset, p, a.w.clock(done.finishedAt), file.Ranges)
 				}
