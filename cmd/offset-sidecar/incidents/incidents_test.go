@@ -46,7 +46,7 @@ var (
 
 	// A seed draws its actions from one of these lists. A fault that needs the same action twice is rare in an even mix.
 	repertoires = [][]action{
-		{rewind}, {rewind, rewind, look, peek}, {skip}, {stop}, {rewind, undo, askForRange},
+		{rewind}, {rewind}, {rewind, rewind, look, peek}, {skip}, {stop}, {rewind, undo}, {skip, askForRange},
 		{rewind, rewind, skip, skip, undo, stop, stop, look, peek, askForRange},
 	}
 )
@@ -67,11 +67,9 @@ func playIncident(w *world) {
 	}
 	operators := []*operator{w.newOperator("ann", app), w.newOperator("cron", app)}
 	time.Sleep(20*time.Second + upTo(w.random, 90*time.Second))
-	operators[0].look()
 
-	// After ten minutes, the history is thinned, and the last rebalance is long ago.
-	if len(w.Pods) == 1 && w.random.IntN(4) == 0 {
-		time.Sleep(11 * time.Minute)
+	if w.random.IntN(5) == 0 {
+		w.letHistoryAge()
 	}
 
 	actions := oneOf(w.random, repertoires...)
@@ -132,7 +130,10 @@ func drawApplication(w *world, group string, t *topic, k kind, clientID string) 
 }
 
 func drawEvent(w *world) event {
-	events := []event{restart, restart, crash, freeze, replace, slowness, retention, migration, podCrash}
+	events := []event{restart, restart, crash, freeze, replace, slowness, retention, podCrash}
+	if w.apps[0].protocol != kip848 { // the fake broker cannot convert a group that has members
+		events = append(events, migration)
+	}
 	if len(w.Pods) > 1 {
 		events = append(events, split, isolation, failover, failover, rollout, rollout, diskLoss)
 	}

@@ -84,6 +84,7 @@ var kinds = []kind{
 	{name: "Parallel Consumer", library: java, work: inPool, commits: changes},
 	{name: "librdkafka with automatic commits", library: librdkafka, commits: changes},
 	{name: "librdkafka with a worker thread", library: librdkafka, work: inQueue, commits: highestAgain},
+	{name: "librdkafka with its own offsets", library: librdkafka, commits: changes, keepsOwnOffsets: true},
 	{name: "Arroyo", library: librdkafka, commits: newHighs},
 	{name: "franz-go's plain loop", library: franzGo},
 	{name: "kafka-go with CommitMessages", library: kafkaGo},

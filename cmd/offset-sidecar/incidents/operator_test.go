@@ -23,8 +23,6 @@ type operator struct {
 	random  *rand.Rand
 	dir     string
 	reasons int
-	// sighting is the first time at which it has noted the group's offsets.
-	sighting *sighting
 }
 
 func (w *world) newOperator(name string, app *application) *operator {
@@ -155,14 +153,16 @@ type sighting struct {
 	offsets map[int32]int64
 }
 
-// look runs 'groups describe' twice.
-func (o *operator) look() {
+func (o *operator) look() { o.describe() }
+
+// describe runs 'groups describe' twice. It returns nil if something may have moved the group meanwhile.
+func (o *operator) describe() *sighting {
 	seen := &sighting{offsets: map[int32]int64{}}
 	for range 2 {
 		seen.at = time.Now().Add(-time.Millisecond)
 		r := o.run("groups", "describe", o.app.group, "--output", "json")
 		if r.code != 0 {
-			return
+			return nil
 		}
 		for _, row := range r.Offsets {
 			if earlier, isKnown := seen.offsets[row.Partition]; !isKnown || row.Offset > earlier {
@@ -175,10 +175,11 @@ func (o *operator) look() {
 	}
 
 	around := period{seen.at.Add(-time.Second), time.Now()}
-	if o.sighting == nil && o.app.commandsDuring(around) == 0 && o.w.wasCalm(around) {
-		o.sighting = seen
-		o.w.tell("%s: sees the offsets %v", o.name, seen.offsets)
+	if o.app.commandsDuring(around) > 0 || !o.w.wasCalm(around) {
+		return nil
 	}
+	o.w.tell("%s: sees the offsets %v", o.name, seen.offsets)
+	return seen
 }
 
 // lookWithTool reads a partition for a moment with the application's client id, as kcat does beside librdkafka.
@@ -194,15 +195,20 @@ func (o *operator) lookWithTool() {
 	_, _ = tool.fetch(map[int32]int64{p: offset}) // only the request matters
 }
 
-// undo restores the offsets that the operator has seen earlier.
+// undo notes the group's offsets, and restores them later.
 func (o *operator) undo() {
-	if o.sighting == nil {
-		o.look()
+	seen := o.describe()
+	time.Sleep(upTo(o.random, time.Minute))
+	if o.random.IntN(3) == 0 {
+		o.w.letHistoryAge()
+	}
+	if seen == nil {
 		return
 	}
-	r := o.moveOffsets("groups", "undo", o.app.group, "--to", unixTime(o.sighting.at), "--live", "--execute")
+
+	r := o.moveOffsets("groups", "undo", o.app.group, "--to", unixTime(seen.at), "--live", "--execute")
 	for _, row := range r.Offsets {
-		stood, isKnown := o.sighting.offsets[row.Partition]
+		stood, isKnown := seen.offsets[row.Partition]
 		if isKnown && row.To != row.From && row.To > max(stood, o.app.topic.start(row.Partition)) {
 			o.w.fail(ruleRestored, "partition %d stood at %d, but the undo has chosen %d", row.Partition, stood, row.To)
 		}

@@ -23,12 +23,16 @@ type traffic struct {
 	name    string
 	initial int
 	isBusy  bool // it gets a record in each interval
+	burst   int  // records that it gets at once, after a minute
 }
 
 var (
-	busy     = traffic{"busy", 20, true}
-	traffics = []traffic{busy, busy, {"quiet", 40, false}, {"quiet", 300, false}, {"empty", 0, false},
-		{"far behind", 900, true}}
+	busy     = traffic{name: "busy", initial: 20, isBusy: true}
+	traffics = []traffic{
+		busy, busy, {name: "empty"}, {name: "quiet", initial: 40}, {name: "quiet", initial: 300},
+		{name: "quiet", initial: 900}, {name: "far behind", initial: 900, isBusy: true},
+		{name: "bursting", initial: 20, isBusy: true, burst: 1200},
+	}
 )
 
 // topic is a topic and its producers.
@@ -63,27 +67,27 @@ func (w *world) startTopic(t *topic, expectedRecords int) *topic {
 	for p, traffic := range t.traffic {
 		names = append(names, fmt.Sprintf("%s with %d records", traffic.name, traffic.initial))
 		t.timestamps = append(t.timestamps, make([]time.Time, 0, expectedRecords))
-		const batchSize = 20
-		for range traffic.initial / batchSize {
-			t.produce(int32(p), batchSize, time.Now().Add(-time.Hour))
-		}
+		t.produce(int32(p), traffic.initial, time.Now().Add(-time.Hour))
 	}
 	w.tell("topic %s: %q; timestamps up to %v late", t.name, names, t.lateness)
 
 	random := w.fork()
 	t.stop = goUntilStopped(func(ctx context.Context) {
-		for pause(ctx, t.interval) {
-			t.produceOnce(random)
+		for round := 1; pause(ctx, t.interval); round++ {
+			t.produceOnce(random, round == int(time.Minute/t.interval))
 		}
 	})
 	w.t.Cleanup(t.stop)
 	return t
 }
 
-func (t *topic) produceOnce(random *rand.Rand) {
+func (t *topic) produceOnce(random *rand.Rand, isBurst bool) {
 	for p, traffic := range t.traffic {
 		if !traffic.isBusy {
 			continue
+		}
+		if isBurst {
+			t.produce(int32(p), traffic.burst, time.Now())
 		}
 		timestamp := time.Now()
 		if t.lateness > 0 && random.IntN(4) == 0 {
@@ -102,8 +106,11 @@ func (t *topic) produce(p int32, count int, timestamp time.Time) {
 	for range count {
 		records = append(records, &kgo.Record{Topic: t.name, Partition: p, Timestamp: timestamp, Value: []byte("order")})
 	}
-	if err := t.w.producer.ProduceSync(context.Background(), records...).FirstErr(); err != nil {
-		t.w.t.Errorf("producing: %v", err)
+	const batchSize = 20
+	for batch := range slices.Chunk(records, batchSize) {
+		if err := t.w.producer.ProduceSync(context.Background(), batch...).FirstErr(); err != nil {
+			t.w.t.Errorf("producing: %v", err)
+		}
 	}
 
 	t.mu.Lock()

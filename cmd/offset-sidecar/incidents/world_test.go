@@ -34,6 +34,7 @@ type world struct {
 	producer *kgo.Client
 	apps     []*application
 	started  time.Time
+	isSmall  bool // it has one pod
 
 	mu           sync.Mutex
 	story        []string
@@ -53,7 +54,7 @@ func (p period) overlaps(other period) bool {
 func (p period) contains(at time.Time) bool { return p.overlaps(period{at, at}) }
 
 func newWorld(t *testing.T, random *rand.Rand, pods int) *world {
-	w := &world{t: t, random: random, started: time.Now(), broken: map[string]bool{}}
+	w := &world{t: t, random: random, started: time.Now(), isSmall: pods == 1, broken: map[string]bool{}}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("the story:\n%s", strings.Join(w.story, "\n"))
@@ -93,6 +94,13 @@ func (w *world) fail(rule, format string, args ...any) {
 }
 
 func (w *world) age() time.Duration { return time.Since(w.started).Round(time.Second) }
+
+// letHistoryAge waits until the sidecars have thinned their history. With several sidecars, that would take too long.
+func (w *world) letHistoryAge() {
+	if w.isSmall {
+		time.Sleep(11 * time.Minute)
+	}
+}
 
 // fork returns a source of randomness for another goroutine.
 func (w *world) fork() *rand.Rand { return rand.New(rand.NewPCG(w.random.Uint64(), 0)) }
