@@ -10,7 +10,7 @@ import (
 )
 
 // An operator can pause a running group (pause.go) and change its offsets (seek.go). Both work by withholding
-// partitions from the members' assignments. The type control holds the state of both. A group has one only while it has
+// partitions from the members' assignments. The type control has the state of both. A group has one only while it has
 // a pause or a recent seek, so other groups pay nothing for this. That is why many methods accept a nil receiver.
 
 const (

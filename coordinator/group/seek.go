@@ -193,7 +193,7 @@ func (c *control) endJoinPhase(s *State, g *classicGroup) {
 
 // writeRevokedSeeks writes the offsets of the partitions that no member of a KIP-848 group has.
 func (c *control) writeRevokedSeeks(s *State, g *consumerGroup) {
-	// It is not known in which partitions a holder has positions, so it holds up all of them.
+	// It is not known in which partitions a holder has positions, so all of them wait for it.
 	c.revocation.dropDeparted(func(id string) bool { return g.byID[id] != nil })
 	if c.revocation.hasHolders() {
 		return
@@ -291,7 +291,7 @@ func (c *control) removeLateForSeek(s *State) {
 }
 
 // isLateForSeek reports whether an overdue seek is waiting for a member. In a classic group the deadline applies to
-// each phase of a rebalance, and to any member, because one that does not rejoin holds up all others.
+// each phase of a rebalance, and to any member, because one that does not rejoin delays all others.
 func (c *control) isLateForSeek(s *State, member string) bool {
 	if g, isClassic := c.group.machine().(*classicGroup); isClassic {
 		return g.timeInState(s) >= c.seekDeadline() && g.waitsFor(member)
