@@ -10,11 +10,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 )
 
-// A live seek needs two facts from outside: what its consumers fetch, and where the log ended when they began.
+// A live seek needs facts from outside: what its consumers fetch, and where its logs start and end.
 // Package group has the rules.
 
-// logEndRetryDelay is the timeout of a lookup of log ends, and the pause after one that has failed.
-const logEndRetryDelay = 10 * time.Second
+// logLookupInterval is the timeout of a lookup of log offsets, and the pause before one is repeated.
+const logLookupInterval = 10 * time.Second
 
 // Watcher has all sidecars report the Fetch requests for some partitions, with [Coordinator.ReportReads]. Its methods
 // run on the event loop, and must not block.
@@ -32,12 +32,13 @@ type publishedWatches struct {
 	list           []group.Watch
 	controlChanges uint64 // of the State from which list was made
 	isLookingUp    bool   // lookUpLogEnds is running
+	isFollowing    bool   // followLogStarts is running
 }
 
 // SetWatcher sets the Watcher. It must be called before the first request is submitted.
 func (c *Coordinator) SetWatcher(w Watcher) { c.watcher.Store(&w) }
 
-// publishWatches tells the Watcher if the list has changed, and starts looking up the log ends that are missing.
+// publishWatches tells the Watcher if the list has changed, and starts the lookups that the seeks need.
 func (c *Coordinator) publishWatches() {
 	w := &c.watches
 	watcher := c.watcher.Load()
@@ -56,6 +57,10 @@ func (c *Coordinator) publishWatches() {
 		w.isLookingUp = true
 		go c.lookUpLogEnds()
 	}
+	if !w.isFollowing && c.upstream != nil && len(c.state.DeferringPartitions()) > 0 {
+		w.isFollowing = true
+		go c.followLogStarts()
+	}
 }
 
 func (c *Coordinator) withdrawWatches() {
@@ -69,11 +74,14 @@ func (c *Coordinator) withdrawWatches() {
 // [group.Client]. Sidecars repeat their reports, so one that comes at a bad time is dropped.
 func (c *Coordinator) ReportReads(via string, reads []group.Read) {
 	c.post(func() {
-		now := time.Now()
-		if c.Status().Active && !c.diskIsFull(now) && !c.backlogFull() {
+		if now := time.Now(); c.mayAdvanceSeeks(now) {
 			c.applyEffects(now, 0, c.state.NoteReads(now, via, reads))
 		}
 	})
+}
+
+func (c *Coordinator) mayAdvanceSeeks(now time.Time) bool {
+	return c.Status().Active && !c.diskIsFull(now) && !c.backlogFull()
 }
 
 // lookUpLogEnds runs until every rewind has its log end, or the coordinator is inactive.
@@ -95,43 +103,82 @@ func (c *Coordinator) lookUpLogEnds() {
 			return
 		}
 
-		ends := c.listLogEnds(missing)
+		var partitions []group.Partition
+		for _, q := range missing {
+			partitions = append(partitions, q.Partition)
+		}
+		found := c.listOffsets(partitions, Latest)
+		ends := map[group.LogEndQuery]int64{}
+		for _, q := range missing {
+			if end, isFound := found[q.Partition]; isFound {
+				ends[q] = end
+			}
+		}
+
 		c.onLoop(func() {
 			if c.activation == askedIn {
 				c.state.SetLogEnds(ends)
 			}
 		})
 		if len(ends) < len(missing) {
-			select {
-			case <-time.After(logEndRetryDelay):
-			case <-c.stopped:
-			}
+			c.awaitNextLookup()
 		}
 	}
 }
 
-// listLogEnds returns the high watermarks that the upstream cluster reports.
-func (c *Coordinator) listLogEnds(queries []group.LogEndQuery) map[group.LogEndQuery]int64 {
-	ctx, cancel := context.WithTimeout(context.Background(), logEndRetryDelay)
+// followLogStarts runs until no commit is deferred, or the coordinator is inactive.
+func (c *Coordinator) followLogStarts() {
+	defer panics.Recover(func(cause error) {
+		c.logger.Error("internal error; cannot look up the log starts for live seeks", "err", cause)
+		c.post(func() { c.watches.isFollowing = false })
+	})
+
+	for {
+		c.awaitNextLookup()
+		var partitions []group.Partition
+		c.onLoop(func() {
+			partitions = c.state.DeferringPartitions()
+			c.watches.isFollowing = len(partitions) > 0
+		})
+		if len(partitions) == 0 {
+			return
+		}
+
+		starts := c.listOffsets(partitions, Earliest)
+		c.onLoop(func() {
+			if now := time.Now(); c.mayAdvanceSeeks(now) {
+				c.applyEffects(now, 0, c.state.SetLogStarts(now, starts))
+			}
+		})
+	}
+}
+
+func (c *Coordinator) awaitNextLookup() {
+	select {
+	case <-time.After(logLookupInterval):
+	case <-c.stopped:
+	}
+}
+
+// listOffsets returns the Earliest or Latest offsets that the upstream cluster reports.
+func (c *Coordinator) listOffsets(partitions []group.Partition, which int64) map[group.Partition]int64 {
+	ctx, cancel := context.WithTimeout(context.Background(), logLookupInterval)
 	defer cancel()
 
-	partitionOf := func(q group.LogEndQuery) lag.TopicPartition {
-		return lag.TopicPartition{Topic: q.Topic, Partition: q.Index}
-	}
 	when := map[lag.TopicPartition]int64{}
-	for _, q := range queries {
-		when[partitionOf(q)] = Latest
+	for _, p := range partitions {
+		when[lag.TopicPartition{Topic: p.Topic, Partition: p.Index}] = which
 	}
 	found, err := lag.ListOffsets(ctx, c.upstream, when, lag.ReadUncommitted)
 	if err != nil {
-		c.logger.Debug("cannot look up the log ends for live seeks", "err", err)
+		c.logger.Debug("cannot look up the log offsets for live seeks", "err", err)
 	}
 
-	ends := map[group.LogEndQuery]int64{}
-	for _, q := range queries {
-		if end, answered := found[partitionOf(q)]; answered && end >= 0 {
-			ends[q] = end
+	offsets := map[group.Partition]int64{}
+	for p, offset := range found {
+		if offset >= 0 {
+			offsets[group.Partition{Topic: p.Topic, Index: p.Partition}] = offset
 		}
 	}
-	return ends
+	return offsets
 }

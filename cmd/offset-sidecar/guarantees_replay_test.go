@@ -83,3 +83,21 @@ func TestSeekToLatestNeverMovesBack(t *testing.T) {
 		g.expectOffsets(allAt(caughtUpAt + 1))
 	})
 }
+
+// At an offset that has expired, a consumer with latest would skip the rest of the replay.
+func TestStoredOffsetOfARewindStaysWithinTheLog(t *testing.T) {
+	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
+		g := startCaughtUpGroup(t, cluster, protocol)
+		seek := g.startSeek("earliest")
+		g.commitAll(caughtUpAt)
+		expectSeekResult(t, seek, exit.OK, "6 of 6 partitions followed")
+
+		for partition := range int32(groupPartitions) {
+			if err := cluster.Kafka.DeleteRecords(g.name, partition, 20); err != nil {
+				t.Fatal(err)
+			}
+		}
+		g.awaitOffsetsInKafka(allAt(20))
+		g.expectOffsets(allAt(20))
+	})
+}

@@ -21,7 +21,7 @@
 //	restarts and retries  restart, resume, silence, session, consumer_delivery
 //	seeks and pauses      control, control_{audit,command,encoding,events,frameworks,members,record}
 //	                      pause, pause_{hold,removal,rules}, seek
-//	                      seek_{guard,newcomers,progress,reads,revocation,verdict}
+//	                      seek_{guard,logs,newcomers,progress,reads,revocation,verdict}
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
 //	ownership             edit, base, start, consumer_handover, static_handover
 //	diagnostics           activity, cause, classic_cause, commithistory, departures, describe, jumps, overview,

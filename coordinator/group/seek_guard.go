@@ -178,14 +178,17 @@ func (c *control) checkDeferredCommits(s *State) {
 }
 
 func (c *control) storeDeferred(s *State, seek *Seek) {
-	// The commit is out of date if the offset has since been deleted, imported, or advanced at least as far.
-	stored, exists := c.storedOffset(s, seek)
-	if exists && !stored.imported && stored.offset < seek.Deferred {
-		s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Deferred, seek.reader.deferredMetadata)
-	}
+	c.raiseStoredOffset(s, seek, seek.Deferred, seek.reader.deferredMetadata)
 	seek.noteStored(seek.Deferred)
 	seek.dropDeferred()
 	c.markChanged(s)
+}
+
+// raiseStoredOffset stores an offset, unless the stored one has since been deleted, imported, or advanced as far.
+func (c *control) raiseStoredOffset(s *State, seek *Seek, offset int64, metadata string) {
+	if stored, exists := c.storedOffset(s, seek); exists && !stored.imported && stored.offset < offset {
+		s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), offset, metadata)
+	}
 }
 
 // replayCountsAt returns Control.ReplayCountsAt for a seek that begins now.

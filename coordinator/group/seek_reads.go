@@ -83,40 +83,9 @@ func (s *State) Watches() (watches []Watch) {
 	return watches
 }
 
-// ControlChanges counts the changes to pauses and seeks. Watches and MissingLogEnds need not be called again while it
-// stays the same.
+// ControlChanges counts the changes to pauses and seeks. Watches, MissingLogEnds and DeferringPartitions need not be
+// called again while it stays the same.
 func (s *State) ControlChanges() uint64 { return s.controlChanges }
-
-// LogEndQuery asks where a log ends, for the current reader of a rewind.
-type LogEndQuery struct {
-	Partition
-	watch  uint64
-	reader uint32
-}
-
-func (c *control) logEndQuery(seek *Seek) LogEndQuery {
-	return LogEndQuery{seek.partition(), c.watchID(seek), seek.Reader}
-}
-
-// MissingLogEnds returns what SetLogEnds has yet to answer.
-func (s *State) MissingLogEnds() (queries []LogEndQuery) {
-	s.eachSeek((*Seek).needsLogEnd, func(c *control, seek *Seek) {
-		if isUpstream := !s.cfg.LocalOffsetsTopic || seek.Topic != OffsetsTopic; isUpstream {
-			queries = append(queries, c.logEndQuery(seek))
-		}
-	})
-	return queries
-}
-
-// SetLogEnds stores high watermarks. They must have been requested after MissingLogEnds returned the query, in the same
-// activation.
-func (s *State) SetLogEnds(ends map[LogEndQuery]int64) {
-	s.eachSeek((*Seek).needsLogEnd, func(c *control, seek *Seek) {
-		if end, found := ends[c.logEndQuery(seek)]; found {
-			seek.setLogEnd(end)
-		}
-	})
-}
 
 // readKey identifies a Read among those of one sidecar.
 type readKey struct {
