@@ -250,8 +250,8 @@ func (c *control) scheduleTick(s *State) {
 		if !pause.Until.IsZero() {
 			wait = min(wait, pause.Until.Sub(s.now))
 		}
-		if pause.IsHold {
-			wait = min(wait, holdTick)
+		if pause.AwaitsOffset {
+			wait = min(wait, awaitingTick)
 		}
 	}
 	s.timers.arm(&c.timer, s.now, wait)

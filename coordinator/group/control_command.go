@@ -214,7 +214,7 @@ func checkSize(seeks []Seek, cmd *Command) *Problem {
 }
 
 func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) {
-	planned, fits := c.withPauses(s, c.Pauses.WithoutHolds().With(cmd, s.now))
+	planned, fits := c.withPauses(s, c.Pauses.WithoutAwaiting().With(cmd, s.now))
 	if !fits {
 		return Control{}, &Problem{
 			Cause: "too many single partitions would stay paused, because the group has no offset in them",

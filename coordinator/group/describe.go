@@ -72,7 +72,7 @@ type Description struct {
 	// These are always true. The commands of 0.8.0 refuse or warn without them, and older sidecars lack KnowsFrameworks.
 	AppliesRemoval  bool `json:"applies_removal,omitempty"`  // only in the response to a command
 	AppliesStarts   bool `json:"applies_starts,omitempty"`   // only in the response to a command
-	KeepsHolds      bool `json:"keeps_holds,omitempty"`      // only in the response to a command
+	AwaitsOffsets   bool `json:"keeps_holds,omitempty"`      // only in the response to a command
 	RecordsAuthor   bool `json:"records_author,omitempty"`   // only in the response to a command
 	KnowsFrameworks bool `json:"knows_frameworks,omitempty"` // only in the response to a command
 	// Stalled has the ids of the members that hang or keep crashing. It is only in the response to a command that was

@@ -11,7 +11,7 @@ import (
 )
 
 // A pause withholds partitions until they are resumed or its time is up. pause_rules.go decides which ones, and
-// pause_hold.go which stay paused for lack of an offset. The assignors know nothing of pauses or seeks: the withheld
+// pause_offsets.go which stay paused for lack of an offset. The assignors know nothing of pauses or seeks: the withheld
 // partitions are filtered out of what they have assigned.
 
 // storeStarts gives each paused partition its start, unless it has an offset. Without a subscriber there is no position
@@ -26,16 +26,16 @@ func (c *control) storeStarts(e Editor, starts []Target, pauses Pauses, topics T
 	}
 }
 
-// endPauses resumes the partitions whose pause has reached its time limit, and the held ones that have got an offset.
+// endPauses resumes the partitions whose pause has reached its time limit, and those that have got the offset that they await.
 func (c *control) endPauses(s *State) {
 	if len(c.Pauses) == 0 {
 		return
 	}
 
-	planned, fits := c.withPauses(s, c.Pauses.WithoutHolds().withoutEnded(s.now))
+	planned, fits := c.withPauses(s, c.Pauses.WithoutAwaiting().withoutEnded(s.now))
 	switch {
 	case !fits:
-		// Too many partitions would be held, so everything stays paused until an operator resumes it.
+		// Too many partitions would await an offset, so everything stays paused until an operator resumes it.
 		planned.Pauses = c.Pauses.withoutPassedLimits(s.now)
 		planned.Uncommitted = c.Uncommitted
 	case c.Pauses.anyHasEnded(s.now):
@@ -170,7 +170,7 @@ func (e Editor) ImportPauses(id, exported string) bool {
 		return false
 	}
 
-	// A pause that has ended meanwhile may have to leave holds behind, which endPauses decides.
+	// A pause that has ended meanwhile may leave partitions that await an offset, which endPauses decides.
 	pauses := imported.Pauses
 	if len(imported.Uncommitted) == 0 {
 		pauses = pauses.withoutEnded(s.now)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A seek, pause or resume rebalances the group. A member that hangs would hold that up for its rebalance timeout, while eager
+// A seek, pause or resume rebalances the group. A member that hangs would delay that for its rebalance timeout, while eager
 // members read nothing. But removing a member that is only slow would fail the commit of its batch. So a late member is
 // removed only if the command names it as stalled, or has a deadline for all members.
 //

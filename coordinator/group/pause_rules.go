@@ -13,8 +13,8 @@ type Pause struct {
 	Since     time.Time `json:"since"`             // when the rule was made
 	Until     time.Time `json:"until,omitzero"`    // when it ends by itself
 	Resumed   bool      `json:"resumed,omitempty"` // the rule exempts its target from an older, wider pause
-	// IsHold is set if the pause has ended, but the target has no offset yet. See pause_hold.go.
-	IsHold bool `json:"awaits_offset,omitempty"`
+	// AwaitsOffset is set if the pause has ended, but the target has no offset yet. See pause_offsets.go.
+	AwaitsOffset bool `json:"awaits_offset,omitempty"`
 }
 
 // target returns the group, topic or partition that the rule names.

@@ -344,8 +344,8 @@ func (s *scriptRunner) showControl(out *strings.Builder, id string) {
 		kind := "paused"
 		if p.Resumed {
 			kind = "except"
-		} else if p.IsHold {
-			kind = "held"
+		} else if p.AwaitsOffset {
+			kind = "awaiting"
 		}
 		fmt.Fprintf(out, "%s %q/%d\n", kind, p.Topic, p.Partition)
 	}

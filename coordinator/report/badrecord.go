@@ -102,7 +102,7 @@ func (r *Report) pausedSuspects() (suspects []*group.OffsetDescription) {
 		o := &r.Offsets[i]
 		rule := r.pauseOf(o)
 		isCaughtUp := o.Lag != nil && *o.Lag == 0
-		if rule == nil || rule.IsHold || isCaughtUp || r.wasSought(o, rule) {
+		if rule == nil || rule.AwaitsOffset || isCaughtUp || r.wasSought(o, rule) {
 			continue
 		}
 		stall, hasStalled := stalledAt[partitionKey{o.Topic, o.Partition}]

@@ -55,7 +55,7 @@ func (r *Report) DescribePauses() (lines []string) {
 
 		line := phrase.ShortList(names, ", ") + " at " + phrase.ExactTime(rule.Since)
 		author := group.AuthorOf(rule, r.Events)
-		if rule.IsHold {
+		if rule.AwaitsOffset {
 			line += ", until it has an offset"
 		}
 		if author.User != "" {
@@ -76,32 +76,32 @@ func continuesCommand(pauses group.Pauses, i int) bool {
 		return false
 	}
 	rule, next := pauses[i], pauses[i+1]
-	return next.Since.Equal(rule.Since) && next.Resumed == rule.Resumed && next.IsHold == rule.IsHold
+	return next.Since.Equal(rule.Since) && next.Resumed == rule.Resumed && next.AwaitsOffset == rule.AwaitsOffset
 }
 
-// HoldReason says why paused partitions without an offset are not resumed.
-func HoldReason(partitions string) string {
+// WhyAwaitsOffset says why paused partitions without an offset are not resumed.
+func WhyAwaitsOffset(partitions string) string {
 	return "without an offset, a consumer with auto.offset.reset=latest would skip what has arrived during the pause, " +
 		"so the sidecars do not resume " + partitions + " until the group has one there"
 }
 
-// PauseWarning returns the HoldReason for the group's paused partitions, and the fix. It is "" if all have an offset.
+// PauseWarning returns the WhyAwaitsOffset for the group's paused partitions, and the fix. It is "" if all have an offset.
 func (r *Report) PauseWarning() string {
 	var names []string
 	for _, rule := range r.control().Pauses {
-		if rule.IsHold {
+		if rule.AwaitsOffset {
 			names = append(names, TargetName(rule.Topic, rule.Partition))
 		}
 	}
 	for i, o := range r.Offsets {
-		if rule := r.pauseOf(&r.Offsets[i]); o.Offset < 0 && rule != nil && !rule.IsHold {
+		if rule := r.pauseOf(&r.Offsets[i]); o.Offset < 0 && rule != nil && !rule.AwaitsOffset {
 			names = append(names, phrase.Partition(o.Topic, o.Partition))
 		}
 	}
 	if len(names) == 0 {
 		return ""
 	}
-	return HoldReason(phrase.ShortList(names, " and ")) + "; the plan of 'groups resume' shows the seeks that set one"
+	return WhyAwaitsOffset(phrase.ShortList(names, " and ")) + "; the plan of 'groups resume' shows the seeks that set one"
 }
 
 // withholdsPartitions reports whether a pause or seek may leave members without partitions.
@@ -150,7 +150,7 @@ func (r *Report) checkPauses(p *problems) {
 			sentences = append(sentences, "The pause no longer applies to "+what+".")
 			continue
 		}
-		if rule.IsHold {
+		if rule.AwaitsOffset {
 			sentences = append(sentences, "A pause has ended, except in "+what+", where the group has no offset.")
 			continue
 		}
@@ -178,7 +178,7 @@ func (r *Report) checkPauses(p *problems) {
 	if warning := r.PauseWarning(); warning != "" {
 		add("%s", warning)
 	}
-	if len(pauses.WithoutHolds()) == 0 {
+	if len(pauses.WithoutAwaiting()) == 0 {
 		add("to see those seeks, run").with(r.Address.Groups("resume").ForGroups(r.Group))
 		return
 	}

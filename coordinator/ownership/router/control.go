@@ -138,7 +138,7 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	result := &reply.Response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
 	described.AppliesRemoval = true
 	described.AppliesStarts = true
-	described.KeepsHolds = true
+	described.AwaitsOffsets = true
 	described.RecordsAuthor = true
 	described.KnowsFrameworks = true
 

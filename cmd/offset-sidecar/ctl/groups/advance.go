@@ -50,7 +50,7 @@ func groupsAdvance(c *subcommand.Invocation, result *resetResult) error {
 
 // targetsToResume returns the partitions of spans, or nil if the whole group is paused. Another pause may have its own reason.
 func targetsToResume(state *production.State, spans rangefile.Ranges) (targets []group.Target) {
-	if state.Pauses.WithoutHolds().Has(group.Partition{Index: group.AllPartitions}) {
+	if state.Pauses.WithoutAwaiting().Has(group.Partition{Index: group.AllPartitions}) {
 		return nil
 	}
 	for _, r := range spans {

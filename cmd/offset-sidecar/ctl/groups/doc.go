@@ -47,7 +47,7 @@
 // survive the change (memberwatch.go).
 //
 // A pause gives offsets to the partitions that lack one (pausestart.go), or a resume reports that they stay paused
-// (pausehold.go). Both wait for Kafka's copy (pausecopy.go).
+// (pauseawaiting.go). Both wait for Kafka's copy (pausecopy.go).
 //
 // # Range files
 //

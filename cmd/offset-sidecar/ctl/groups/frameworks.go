@@ -58,7 +58,7 @@ func (p *pauseChange) fitToFramework(ctx context.Context, d *group.Description) 
 
 // pausesAfter returns the group's pauses once the command has been executed.
 func (p *pauseChange) pausesAfter(d *group.Description) group.Pauses {
-	return d.Control.Pauses.WithoutHolds().With(&p.cmd, time.Now())
+	return d.Control.Pauses.WithoutAwaiting().With(&p.cmd, time.Now())
 }
 
 // keepCopartitioned extends the command to all the group's topics, if those would otherwise have different partitions.

@@ -98,7 +98,7 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 			// An earlier resume may have ended before Kafka had it.
 			return exit.PartialError(p.copyError(ctx, p.awaitCopy(ctx, p.planned)))
 		case action == group.ResumeAction:
-			return exit.PartialError(p.holdError(p.planned, p.uncommitted))
+			return exit.PartialError(p.awaitingError(p.planned, p.uncommitted))
 		}
 		return nil
 	})
@@ -152,7 +152,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	}
 
 	p.planned = d
-	p.before = d.Control.Pauses.WithoutHolds()
+	p.before = d.Control.Pauses.WithoutAwaiting()
 	p.keptOut = d.Control.KeepsOut
 	p.assignor = d.Protocol
 	p.stalled = sidecars.AddStalled(&p.cmd, d)
@@ -221,7 +221,7 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	p.resumed, err = p.partitionsToReassign(ctx, d)
 	p.uncommitted = pausedWithoutOffset(d, p.resumed)
 	if len(d.Members) == 0 {
-		p.uncommitted = p.heldIn(d)
+		p.uncommitted = p.awaitingIn(d)
 	}
 	return true, err
 }
@@ -282,11 +282,11 @@ func (p *pauseChange) run(ctx context.Context) error {
 	if action == group.PauseAction {
 		defer func() { p.printStarts(state) }()
 	}
-	holdDeadline := time.Now().Add(min(holdWait, time.Until(deadline)))
+	offsetDeadline := time.Now().Add(min(offsetWait, time.Until(deadline)))
 
 	for {
 		p.members.observe(state)
-		awaitsOffsets := len(p.heldIn(state)) > 0 && time.Now().Before(holdDeadline)
+		awaitsOffsets := len(p.awaitingIn(state)) > 0 && time.Now().Before(offsetDeadline)
 		switch {
 		case p.isReplaced(state):
 			return fmt.Errorf("group %s: --until or a newer command has ended the %s before the members followed it",
@@ -365,13 +365,13 @@ func (p *pauseChange) finish(ctx context.Context, d *group.Description) error {
 	}
 	p.result.Followed = true
 	p.printResult(d)
-	return exit.PartialError(errors.Join(p.holdError(d, p.heldIn(d)), p.copyError(ctx, d)))
+	return exit.PartialError(errors.Join(p.awaitingError(d, p.awaitingIn(d)), p.copyError(ctx, d)))
 }
 
 // isReplaced reports whether a target is no longer in the state that the command has put it in.
 func (p *pauseChange) isReplaced(d *group.Description) bool {
 	shouldBePaused := p.cmd.Action == group.PauseAction
-	pauses := d.Control.Pauses.WithoutHolds()
+	pauses := d.Control.Pauses.WithoutAwaiting()
 	for _, t := range p.cmd.Targets {
 		if pauses.Has(partitionOf(t)) != shouldBePaused {
 			return true
@@ -395,7 +395,7 @@ func (p *pauseChange) hasTakenEffect(d *group.Description) bool {
 	// A partition whose subscribers have all left will not get an owner.
 	owners := ownersIn(d)
 	awaitsOwner := func(partition group.Partition) bool {
-		return d.HasSubscriber(partition.Topic) && !isHeldBack(d, partition) && owners[partition] == nil
+		return d.HasSubscriber(partition.Topic) && !staysUnassigned(d, partition) && owners[partition] == nil
 	}
 	return !slices.ContainsFunc(p.resumed, awaitsOwner)
 }

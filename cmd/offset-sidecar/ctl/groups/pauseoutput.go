@@ -20,8 +20,8 @@ func (p *pauseChange) printResult(d *group.Description) {
 		if len(p.planned.Members) > 0 {
 			phrase.Fprintf(out, "The consumers may still be processing records that they have already fetched.\n")
 		}
-	case len(p.heldIn(d)) > 0:
-		phrase.Fprintf(out, "Ended the pause of %s, except in %s.\n", what, listUncommitted(p.heldIn(d)))
+	case len(p.awaitingIn(d)) > 0:
+		phrase.Fprintf(out, "Ended the pause of %s, except in %s.\n", what, listUncommitted(p.awaitingIn(d)))
 	case len(d.Members) == 0 && p.keptOut:
 		phrase.Fprintf(out, "Resumed %s, but no member has rejoined. If the application is running, restart it.\n", what)
 	case len(d.Members) == 0:

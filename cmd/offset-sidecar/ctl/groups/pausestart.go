@@ -23,7 +23,7 @@ import (
 // In a partition without a committed offset, only its consumer knows the position, and a pause discards that. With
 // auto.offset.reset=latest, the consumer would resume at the new end. So a pause stores the oldest offset of a short
 // log. It never stores the end, which would skip the backlog of a consumer with "earliest". Any other partition stays
-// paused until it has an offset (pausehold.go).
+// paused until it has an offset (pauseawaiting.go).
 
 // maxReplayedRecords is the longest log that a pause has a consumer read from its start.
 const maxReplayedRecords = 1000
@@ -59,7 +59,7 @@ func (p *pauseChange) planStarts(ctx context.Context, d *group.Description) {
 	defer cancel()
 
 	partitions := p.consumedWithoutOffset(ctx, d)
-	p.printHolds(d, pausedWithoutOffset(d, partitions))
+	p.printAwaiting(d, pausedWithoutOffset(d, partitions))
 	p.uncommitted = measureLogs(ctx, p.client.Kafka, slices.DeleteFunc(partitions, d.Control.Pauses.Has))
 	hasCommitted := len(committedIn(d)) > 0
 
@@ -210,7 +210,7 @@ func (p *pauseChange) printPlannedStarts(d *group.Description) {
 			"so that no record is skipped.\n", listUncommitted(stored))
 		p.printReplay(d, stored)
 	}
-	p.printHolds(d, unsafe)
+	p.printAwaiting(d, unsafe)
 }
 
 // printStarts is printPlannedStarts after the pause. It leaves out the partitions that have got a commit meanwhile.
@@ -234,7 +234,7 @@ func (p *pauseChange) printStarts(d *group.Description) {
 			"so that no record is skipped.\n", listUncommitted(stored))
 		p.printReplay(d, stored)
 	}
-	p.printHolds(d, unsafe)
+	p.printAwaiting(d, unsafe)
 }
 
 // printReplay prints how to leave out the old records that the stored offsets bring back.
@@ -257,12 +257,12 @@ func (p *pauseChange) printReplay(d *group.Description, stored []uncommitted) {
 	p.printSeeks(out, d, "skip_old_records", replayed, endPosition)
 }
 
-// printHolds announces that a resume will leave out partitions, unless they get an offset.
-func (p *pauseChange) printHolds(d *group.Description, unsafe []uncommitted) {
+// printAwaiting announces that a resume will leave out partitions, unless they get an offset.
+func (p *pauseChange) printAwaiting(d *group.Description, unsafe []uncommitted) {
 	if len(unsafe) == 0 {
 		return
 	}
-	p.result.addHeld(unsafe)
+	p.result.addAwaiting(unsafe)
 
 	var reasons []string
 	for _, u := range unsafe {
@@ -272,7 +272,7 @@ func (p *pauseChange) printHolds(d *group.Description, unsafe []uncommitted) {
 	}
 
 	stderr := p.invocation.Stderr
-	p.invocation.Warnf("%s.\n", report.HoldReason(listUncommitted(unsafe)))
+	p.invocation.Warnf("%s.\n", report.WhyAwaitsOffset(listUncommitted(unsafe)))
 	if len(reasons) > 0 {
 		phrase.Fprintf(stderr, "The pause stores none, because %s.\n", strings.Join(reasons, ", or "))
 	}

@@ -162,7 +162,7 @@ type pauseResult struct {
 	// The oldest offsets that the pause stores where the group has none.
 	Starts []offsetRow `json:"stored_offsets"`
 	// The partitions without an offset. They stay paused after a resume, until one of the commands in `next` sets one.
-	Held []offsets.NamedPartition `json:"held"`
+	Awaiting []offsets.NamedPartition `json:"held"`
 }
 
 func (r *pauseResult) addTargets(targets []group.Target) {
@@ -183,8 +183,8 @@ func (r *pauseResult) addStarts(stored []uncommitted) {
 	}
 }
 
-func (r *pauseResult) addHeld(held []uncommitted) {
-	for _, u := range held {
-		r.Held = append(r.Held, offsets.NamedPartition{Topic: u.Topic, Partition: u.Index})
+func (r *pauseResult) addAwaiting(awaiting []uncommitted) {
+	for _, u := range awaiting {
+		r.Awaiting = append(r.Awaiting, offsets.NamedPartition{Topic: u.Topic, Partition: u.Index})
 	}
 }

@@ -50,7 +50,7 @@ func (c Condition) whyNotStopped(s *State) string {
 
 	for _, r := range c.Spans {
 		name := phrase.Partition(r.Topic, r.Partition)
-		switch pause := s.Pauses.WithoutHolds().Of(partitionOf(r)); {
+		switch pause := s.Pauses.WithoutAwaiting().Of(partitionOf(r)); {
 		case pause == nil:
 			return members + ", and is not paused in " + name
 		case !pause.Until.IsZero():

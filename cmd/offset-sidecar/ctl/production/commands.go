@@ -71,7 +71,7 @@ func (s *State) DescribeRepair(spans rangefile.Ranges) string {
 // PrintNextStep prints how to let the group continue after a backfill of the selected partitions, or of all.
 func (s *State) PrintNextStep(c *subcommand.Invocation, spans rangefile.Ranges, selected []group.Target) {
 	start := fmt.Sprintf("Now start the consumers of group %s again", phrase.Group(s.Group))
-	pauses := s.Pauses.WithoutHolds()
+	pauses := s.Pauses.WithoutAwaiting()
 	isPaused := func(r rangefile.Range) bool { return pauses.Has(partitionOf(r)) }
 	if len(pauses) == 0 || (len(spans) > 0 && !slices.ContainsFunc(spans, isPaused)) {
 		if !s.HasMembers() {

@@ -8,23 +8,17 @@ import (
 
 // In a partition without an offset, only the consumer knows the position, and a pause discards that. With
 // auto.offset.reset=latest, it would continue at the new end of the log. So such a partition is not resumed: when its
-// pause ends, a hold takes the place of that rule, until the partition has an offset.
+// pause ends, it awaits an offset under a rule of its own.
 
 // StartSearchInterval is how often the sidecars look for offsets that they can give to paused partitions.
 const StartSearchInterval = 2 * time.Second
 
-// holdTick is how soon a control notices that a held partition has got an offset.
-const holdTick = time.Second
+// awaitingTick is how soon a control notices that a partition has got the offset that it awaits.
+const awaitingTick = time.Second
 
-// WithoutHolds returns the rules that operators have made.
-func (all Pauses) WithoutHolds() Pauses {
-	return slices.DeleteFunc(slices.Clone(all), func(rule Pause) bool { return rule.IsHold })
-}
-
-// Holds reports whether a partition is paused only because it has no offset.
-func (all Pauses) Holds(p Partition) bool {
-	rule := all.Of(p)
-	return rule != nil && rule.IsHold
+// WithoutAwaiting returns the rules that operators have made.
+func (all Pauses) WithoutAwaiting() Pauses {
+	return slices.DeleteFunc(slices.Clone(all), func(rule Pause) bool { return rule.AwaitsOffset })
 }
 
 // consumedTopics returns the partition count of each topic that the members read. If the group has none at present, it
@@ -55,7 +49,7 @@ func (c *control) consumedTopics(s *State) map[string]int32 {
 		for _, m := range g.members {
 			for _, t := range Assignment(m.assignment) {
 				if count, isConsumed := counts[t.Topic]; isConsumed {
-					counts[t.Topic] = max(count, min(slices.Max(t.Partitions), maxHeldIndex)+1)
+					counts[t.Topic] = max(count, min(slices.Max(t.Partitions), maxAssignedIndex)+1)
 				}
 			}
 		}
@@ -63,8 +57,8 @@ func (c *control) consumedTopics(s *State) map[string]int32 {
 	return counts
 }
 
-// maxHeldIndex limits the work that a leader can cause by assigning a partition that does not exist.
-const maxHeldIndex = 1 << 14
+// maxAssignedIndex limits the work that a leader can cause by assigning a partition that does not exist.
+const maxAssignedIndex = 1 << 14
 
 // withoutOffset returns the consumed partitions that the rules pause, and in which the group has no offset.
 func (c *control) withoutOffset(s *State, rules Pauses, counts map[string]int32) (partitions []Partition) {
@@ -83,22 +77,22 @@ func (c *control) withoutOffset(s *State, rules Pauses, counts map[string]int32)
 	return partitions
 }
 
-// withPauses returns a copy of the Control with new rules, and with a hold on each partition that they would resume
-// without an offset. It reports false if the holds do not fit into the record.
+// withPauses returns a copy of the Control with new rules, and with one for each partition that they would resume
+// without an offset. It reports false if those do not fit into the record.
 func (c *control) withPauses(s *State, rules Pauses) (Control, bool) {
 	planned := c.Control
 	planned.Pauses = slices.Clone(rules)
 	counts := c.consumedTopics(s)
 
-	holds := map[string]Pauses{}
+	awaiting := map[string]Pauses{}
 	for _, p := range c.withoutOffset(s, c.Pauses, counts) {
 		if !rules.Has(p) {
-			hold := Pause{Topic: p.Topic, Partition: p.Index, Since: c.Pauses.Of(p).Since, IsHold: true}
-			holds[p.Topic] = append(holds[p.Topic], hold)
+			rule := Pause{Topic: p.Topic, Partition: p.Index, Since: c.Pauses.Of(p).Since, AwaitsOffset: true}
+			awaiting[p.Topic] = append(awaiting[p.Topic], rule)
 		}
 	}
-	for _, topic := range slices.Sorted(maps.Keys(holds)) {
-		inTopic := holds[topic]
+	for _, topic := range slices.Sorted(maps.Keys(awaiting)) {
+		inTopic := awaiting[topic]
 		if isWholeTopic := len(inTopic) == int(counts[topic]); isWholeTopic {
 			inTopic = inTopic[:1]
 			inTopic[0].Partition = AllPartitions
@@ -115,7 +109,7 @@ func (c *control) withPauses(s *State, rules Pauses) (Control, bool) {
 	}
 
 	planned.KeepsOut = c.KeepsOut && len(planned.Pauses) > 0
-	return planned, len(holds) == 0 || len(encodeJSON(planned.Pauses)) <= maxPauseBytes
+	return planned, len(awaiting) == 0 || len(encodeJSON(planned.Pauses)) <= maxPauseBytes
 }
 
 // Unstarted is a paused partition without an offset.
@@ -137,7 +131,7 @@ func (s *State) UnstartedPartitions() map[string][]Unstarted {
 		hasMembers := c.group.machine().info().members > 0
 		for _, p := range c.withoutOffset(s, c.Pauses, c.consumedTopics(s)) {
 			// A backfill worker's rules have no time, and never end.
-			if rule := c.Pauses.Of(p); !rule.Since.IsZero() && (hasMembers || rule.IsHold) {
+			if rule := c.Pauses.Of(p); !rule.Since.IsZero() && (hasMembers || rule.AwaitsOffset) {
 				groups[id] = append(groups[id], Unstarted{p, rule.Since})
 			}
 		}
@@ -145,7 +139,8 @@ func (s *State) UnstartedPartitions() map[string][]Unstarted {
 	return groups
 }
 
-// StartPaused stores offsets in those of the partitions that are still paused and have none, and ends their holds.
+// StartPaused stores offsets in those of the partitions that are still paused and have none, and resumes those that
+// only await one.
 func (e Editor) StartPaused(id string, starts []Target, topics Topics) {
 	c := e.s.controls[id]
 	if c == nil {
