@@ -109,6 +109,7 @@ func WriteVerdict(w io.Writer, r *report.Report) {
 		phrase.Fprintf(w, "%s\n", r.Evidence)
 	}
 	writeSection(w, "Offsets in open transactions", r.Open)
+	writeSection(w, "Pauses", r.DescribePauses())
 	writeSection(w, "What to do", stepLines(r))
 	writeSection(w, "Also (add -v for details)", r.Also)
 	writeObservation(w, r)
@@ -158,6 +159,7 @@ func WriteExplanation(w io.Writer, r *report.Report) {
 	if r.Status != "" && !r.StatusOutdated {
 		phrase.Fprintf(w, "%s: %s.\n", r.Status, r.StatusWhy)
 	}
+	writeSection(w, "Pauses", r.DescribePauses())
 	writeSection(w, "What to do", r.Advice)
 	var refusals []string
 	for _, f := range r.Refusals {

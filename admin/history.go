@@ -122,11 +122,17 @@ func DescribeEvent(e *group.Event) string {
 		parts = append(parts, fmt.Sprintf("%s%s to %d", phrase.Partition(m.Topic, m.Partition), from, m.To))
 	}
 	text := cmp.Or(phrase.ShortList(parts, ", "), "no offset was written") + undo
+	if len(e.Except) > 0 {
+		text = report.PauseScope(group.PauseEntry{Targets: e.Targets, Except: e.Except})
+	}
 	if e.Automatic {
 		text += ", automatically"
 	}
 	if !e.Until.IsZero() {
 		text += ", until " + FormatTime(e.Until)
+	}
+	for _, pause := range e.Ended {
+		text += "; ends the pause of " + report.PauseScope(pause) + pause.Attribution()
 	}
 	return text
 }

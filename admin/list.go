@@ -32,6 +32,7 @@ func WriteGroups(w io.Writer, all *report.List) error {
 		fmt.Fprintln(w, "\n"+report.MeasuringNote)
 	}
 	writeUnmirrored(w, rows)
+	writePauses(w, rows)
 	return nil
 }
 
@@ -110,4 +111,15 @@ func writeUnmirrored(w io.Writer, rows []row) {
 	for _, why := range slices.Sorted(maps.Keys(byReason)) {
 		phrase.Fprintf(w, "\nThe offsets of %s are not mirrored: %s.\n", phrase.ShortList(byReason[why], ", "), why)
 	}
+}
+
+// writePauses says who has paused the groups, and why.
+func writePauses(w io.Writer, rows []row) {
+	var lines []string
+	for _, g := range rows {
+		for _, e := range g.Paused {
+			lines = append(lines, Abbreviate(g.Group)+": "+report.DescribePause(e))
+		}
+	}
+	writeSection(w, "Pauses", lines)
 }

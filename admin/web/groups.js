@@ -2,6 +2,7 @@
 import { $, el, setChildren, setText } from '/dashboard/dom.js'
 import { command } from '/dashboard/command.js'
 import { duration, number, rate, sum, time } from '/dashboard/format.js'
+import { pauseNotes } from '/dashboard/pauses.js'
 import { badge, causeOf, hasBacklog, label, meaningOf, pauseOf, rank, statuses, totalLag } from '/dashboard/status.js'
 import { sparkline } from '/dashboard/trend.js'
 
@@ -49,7 +50,8 @@ const ownerText = g => g.home === 'here' ? '' : ownerOf(g) + (g.home_reason ? ` 
 function causeCell(g) {
   const cause = causeOf(g), since = g.status_since ? time(g.status_since, true) : ''
   return [cause && el('div', { title: cause }, cause, ' ', el('small', {}, since)),
-    pauseOf(g) && el('p', { className: 'muted' }, pauseOf(g))]
+    pauseOf(g) && el('p', { className: 'muted' }, pauseOf(g)),
+    ...pauseNotes(g.pauses).map(note => el('p', { className: 'muted' }, note))]
 }
 
 // Each column has a heading, a class, the key to sort by, and its content. A phone omits those with the class "wide".
@@ -83,7 +85,7 @@ function updateRow(g) {
 }
 
 // textsOf returns the texts that a group's row shows, which a search matches.
-const textsOf = g => [g.group, ownerText(g), label(g.status), causeOf(g), pauseOf(g)]
+const textsOf = g => [g.group, ownerText(g), label(g.status), causeOf(g), pauseOf(g), ...pauseNotes(g.pauses)]
 
 // filterAndSort returns the groups to list. Ties stay in name order, so rows do not move needlessly.
 function filterAndSort(all, query) {

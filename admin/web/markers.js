@@ -2,37 +2,23 @@
 import { markerKinds } from '/dashboard/chart.js'
 import { isCrash } from '/dashboard/events.js'
 import { exactTime, number } from '/dashboard/format.js'
+import { authorText, exceptText, scopeText, shortList, targetName, untilText } from '/dashboard/pauses.js'
 
-const maxNames = 5
 const scanDelay = 15e3 // ms within which a lost member is usually noticed
 
-const shortList = names =>
-  names.slice(0, maxNames).join(', ') + (names.length > maxNames ? ` and ${number(names.length - maxNames)} more` : '')
-const targetName = t => !t.topic ? 'all topics' : t.partition < 0 ? 'topic ' + t.topic : `${t.topic}-${t.partition}`
 const moveText = m => `${targetName(m)}${m.from < 0 ? '' : ' from ' + number(m.from)} to ${number(m.to)}`
-
-const authorText = e =>
-  (e.automatic ? ', automatically' : e.user ? ' by ' + e.user : '') + (e.reason ? ': ' + e.reason : '')
 
 export function eventText(e) {
   const targetText = t =>
     targetName(t) + (e.action === 'reset' && t.partition >= 0 ? ' to ' + number(t.offset ?? 0) : '')
   const what = shortList(e.targets?.map(targetText) ?? e.moves?.map(moveText) ?? [])
-  const until = e.until ? ' until ' + exactTime(e.until) : ''
-  return (e.command ?? e.action) + (what ? ' of ' + what : ' (no offset written)') + until + authorText(e)
+  const ended = (e.ended ?? []).map(p => `; ends the pause of ${scopeText(p)}${authorText(p)}`).join('')
+  return (e.command ?? e.action) + (what ? ' of ' + what : ' (no offset written)') +
+    exceptText(e) + untilText(e) + authorText(e) + ended
 }
 
 export const releaseName = r =>
   (r.source === 'revision' ? 'revision ' + r.name : `client id "${r.name}"`) + (r.includes_others ? ' and others' : '')
-
-// pauseNotes says who has made the pauses that are in force, and why.
-export function pauseNotes({ control, events }) {
-  const names = (e, rule) => e.targets?.some(t => t.topic === (rule.topic ?? '') && t.partition === rule.partition)
-  const causes = (control?.pauses ?? []).filter(rule => !rule.resumed)
-    .map(rule => events?.findLast(e => e.action === 'pause' && names(e, rule)))
-  return [...new Set(causes)].filter(e => e?.user || e?.reason)
-    .map(e => `Paused ${shortList(e.targets.map(targetName))}${authorText(e)}`)
-}
 
 function marker(time, kind, text) {
   const at = +new Date(time)

@@ -2,7 +2,7 @@
 import { el } from '/dashboard/dom.js'
 import { step } from '/dashboard/command.js'
 import { capitalize, duration, number, rate, sum, time } from '/dashboard/format.js'
-import { pauseNotes } from '/dashboard/markers.js'
+import { pauseNotes } from '/dashboard/pauses.js'
 import { badge, totalLag } from '/dashboard/status.js'
 
 // groupStatus renders a report's status and how long it has lasted.
@@ -11,7 +11,7 @@ export function groupStatus(g) {
 }
 
 export const verdict = g => [el('p', { className: 'verdict' }, g.verdict), el('p', {}, g.evidence),
-  ...pauseNotes(g).map(note => el('p', { className: 'pause-note' }, note))]
+  ...pauseNotes(g.control?.entries).map(note => el('p', { className: 'pause-note' }, note))]
 
 // noReport says why there is no report. A group that does not exist, but has a history, was deleted or has expired.
 export function noReport({ status, error }, history) {

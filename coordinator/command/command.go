@@ -29,7 +29,29 @@ const ControlConfig = "offset-sidecar.control"
 // from the upstream cluster, to which older versions forward the request.
 func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.IncrementalAlterConfigsRequest {
 	value, _ := json.Marshal(cmd)
+	if cmd != nil && !validateOnly && (cmd.Action == group.PauseAction || cmd.Action == group.ResumeAction) {
+		scoped := scopedCommand{Command: *cmd, Scope: cmd.Targets}
+		scoped.Targets = nil
+		value, _ = json.Marshal(scoped)
+	}
 	return newRequest(ControlConfig, string(value), []string{id}, validateOnly)
+}
+
+// scopedCommand is a pause or resume whose targets 0.9.0 cannot find, so that it refuses the command. That version would
+// end other people's pauses, and may have become active since the command was validated.
+type scopedCommand struct {
+	group.Command
+	Scope []group.Target `json:"scope"`
+}
+
+// DecodeControl returns the command in the value of a [ControlRequest], or nil if it has none.
+func DecodeControl(value string) (*group.Command, error) {
+	var scoped *scopedCommand
+	if err := json.Unmarshal([]byte(value), &scoped); err != nil || scoped == nil {
+		return nil, err
+	}
+	scoped.Targets = append(scoped.Targets, scoped.Scope...)
+	return &scoped.Command, nil
 }
 
 // IsControl reports whether req is meant as a [ControlRequest].

@@ -22,7 +22,8 @@ const (
 
 // Control is the state of a group's pauses and seeks. It is the value of the control record.
 type Control struct {
-	Pauses Pauses `json:"pauses,omitempty"` // its pauses, of which a later one overrides an earlier one
+	Pauses  Pauses       `json:"pauses,omitempty"`  // what is paused, as rules of which a later one overrides an earlier one
+	Entries PauseEntries `json:"entries,omitempty"` // the pauses that those rules sum up, each with its user and reason
 	// Uncommitted has the partition count of each topic in which a paused partition has no offset. It outlasts the
 	// members and a failover, after which neither the subscription nor the topics may be known.
 	Uncommitted map[string]int32 `json:"uncommitted,omitempty"`
@@ -246,13 +247,13 @@ func (c *control) scheduleTick(s *State) {
 		wait = busyControlTick
 	}
 
-	for _, pause := range c.Pauses {
+	for _, pause := range c.Entries {
 		if !pause.Until.IsZero() {
 			wait = min(wait, pause.Until.Sub(s.now))
 		}
-		if pause.AwaitsOffset {
-			wait = min(wait, awaitingTick)
-		}
+	}
+	if len(c.Pauses.awaiting()) > 0 {
+		wait = min(wait, awaitingTick)
 	}
 	s.timers.arm(&c.timer, s.now, wait)
 }

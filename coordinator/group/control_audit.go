@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // An event says who changed a group, and why. Seeks, pauses and resumes get theirs when they are executed. Other changes
@@ -30,13 +28,13 @@ type Author struct {
 	Command string `json:"command,omitempty"`
 }
 
-// Attribution returns text such as ` by ann ("bad deploy")` to end a phrase with, or "". It is safe for a terminal.
+// Attribution returns text such as " by ann: bad release" to end a phrase with, or "". It is not escaped.
 func (a Author) Attribution() (text string) {
 	if a.User != "" {
-		text = " by " + phrase.Escape(a.User)
+		text = " by " + a.User
 	}
 	if a.Reason != "" {
-		text += ` ("` + phrase.Escape(a.Reason) + `")`
+		text += ": " + a.Reason
 	}
 	return text
 }
@@ -63,20 +61,19 @@ func (s *State) recordChange(id string, cmd *Command, dryRun bool) error {
 	}
 
 	if !dryRun && indexOfEvent(events, cmd.ID) < 0 {
-		s.addEvent(id, events, cmd)
+		s.addEvent(id, events, cmd, nil)
 	}
 	return nil
 }
 
 // addAutomaticResume records the end of the pauses whose time is up.
-func (s *State) addAutomaticResume(id string, pauses Pauses) {
-	event := Event{Action: ResumeAction, At: s.now.Truncate(time.Millisecond), Automatic: true}
-	for _, rule := range pauses {
-		if rule.hasEnded(s.now) {
-			event.ID = fmt.Sprint(ResumeAction, "-", rule.Until.UnixMilli())
-			event.Targets = append(event.Targets, Target{Topic: rule.Topic, Partition: rule.Partition})
-		}
+func (s *State) addAutomaticResume(id string, ended PauseEntries) {
+	event := Event{Action: ResumeAction, At: s.now.Truncate(time.Millisecond), Automatic: true, Ended: ended}
+	for _, e := range ended {
+		event.ID = fmt.Sprint(ResumeAction, "-", e.Until.UnixMilli())
+		event.Targets = append(event.Targets, e.Targets...)
 	}
+	event.Targets = widest(event.Targets)
 
 	// A failover can keep the event, and lose the end of the pause.
 	events := DecodeEvents(s.Lookup(EventsRecord, id))
@@ -114,15 +111,4 @@ func (s *State) expireOrphanedEvents() {
 			Editor{s}.Put(EventsRecord, id, nil)
 		}
 	}
-}
-
-// AuthorOf returns the author of a pause, given its group's events, oldest first. It is empty if that is unknown.
-func AuthorOf(rule Pause, events []Event) Author {
-	target := Target{Topic: rule.Topic, Partition: rule.Partition}
-	for _, event := range slices.Backward(events) {
-		if event.Action == PauseAction && slices.Contains(event.Targets, target) {
-			return event.Author
-		}
-	}
-	return Author{}
 }

@@ -72,6 +72,12 @@ type Command struct {
 	Action  Action    `json:"action"`
 	Targets []Target  `json:"targets"`
 	Until   time.Time `json:"until,omitzero"` // when a pause ends by itself
+	// PauseID is the id that a pause gets, instead of a random one, or the only one that a resume ends.
+	PauseID string `json:"pause_id,omitempty"`
+	// Except has the parts of its targets that a pause leaves out.
+	Except []Target `json:"except,omitempty"`
+	// Ends has the pauses that a resume's plan has named. If it is nil, as in a plan itself, the resume applies to all.
+	Ends []PauseRef `json:"ends,omitzero"`
 	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0. It also lets the command remove any late member.
 	DeadlineMillis int32 `json:"deadline_ms,omitempty"`
 	// Stalled has the ids of the members that the command removes if they are late.
@@ -144,9 +150,13 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	// The offsets come first, so that no failover keeps the pause without them.
 	c.storeStarts(e, cmd.Starts, planned.Pauses, topics)
 
+	var ended PauseEntries
+	if cmd.Action == ResumeAction {
+		ended = c.Entries.EndedBy(cmd)
+	}
 	c.install(s, planned)
 	if attempt == firstAttempt {
-		s.addEvent(id, events, cmd)
+		s.addEvent(id, events, cmd, ended)
 	}
 	c.startCommand(s, cmd, attempt)
 	return nil
@@ -214,7 +224,7 @@ func checkSize(seeks []Seek, cmd *Command) *Problem {
 }
 
 func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) {
-	planned, fits := c.withPauses(s, c.Pauses.WithoutAwaiting().With(cmd, s.now))
+	planned, fits := c.withAwaiting(s, c.withEntries(c.Entries.With(cmd, s.now)))
 	if !fits {
 		return Control{}, &Problem{
 			Cause: "too many single partitions would stay paused, because the group has no offset in them",
@@ -226,7 +236,7 @@ func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) 
 	needsWholePause := c.KeepsOut || checksAssignment(c.group.machine())
 	planned.KeepsOut = needsWholePause && len(planned.Pauses) > 0
 
-	namesTopic := slices.ContainsFunc(cmd.Targets, func(t Target) bool { return t.Topic != "" })
+	namesTopic := len(cmd.Except) > 0 || slices.ContainsFunc(cmd.Targets, func(t Target) bool { return t.Topic != "" })
 	if planned.KeepsOut && namesTopic {
 		return Control{}, &Problem{
 			Cause: fmt.Sprintf("a %s group can only be paused and resumed as a whole",
@@ -242,6 +252,14 @@ func (c *control) planPauseOrResume(s *State, cmd *Command) (Control, *Problem) 
 		return Control{}, &Problem{
 			Cause: "too many single partitions would be paused or resumed",
 			Hint:  "name whole topics instead",
+		}
+	}
+
+	// Nothing may keep an operator from ending a pause.
+	if cmd.Action == PauseAction && len(encodeJSON(planned.Entries)) > maxPauseBytes {
+		return Control{}, &Problem{
+			Cause: "the group has too many pauses",
+			Hint:  "end some of them first; 'offset-sidecar groups describe' lists them",
 		}
 	}
 	return planned, nil
@@ -286,7 +304,7 @@ func (s *State) checkCommand(g *group, cmd *Command, attempt attempt) *Problem {
 
 // isMalformed reports whether the command is invalid for any group.
 func (cmd *Command) isMalformed(maxMetadataSize int) bool {
-	hasValidID := cmd.ID != "" && len(cmd.ID) <= maxReasonBytes
+	hasValidID := cmd.ID != "" && len(cmd.ID) <= maxReasonBytes && len(cmd.PauseID) <= MaxAuthorBytes
 	if !hasValidID || !cmd.Author.isValid() || len(cmd.Targets) == 0 || cmd.DeadlineMillis < 0 {
 		return true
 	}
@@ -300,7 +318,7 @@ func (cmd *Command) isMalformed(maxMetadataSize int) bool {
 	case SeekAction:
 		return slices.ContainsFunc(cmd.Targets, isBadOffset)
 	case PauseAction, ResumeAction, ResetAction, DeleteAction, AdoptAction, HandoverAction:
-		return slices.ContainsFunc(cmd.Targets, func(t Target) bool { return !t.isValidForPause() })
+		return slices.ContainsFunc(slices.Concat(cmd.Targets, cmd.Except), func(t Target) bool { return !t.isValidForPause() })
 	default:
 		return true
 	}

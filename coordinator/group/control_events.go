@@ -29,6 +29,10 @@ type Event struct {
 	Targets []Target  `json:"targets,omitempty"` // what it applies to, unless it has Moves
 	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek or an overwrite has written
 
+	PauseID string       `json:"pause_id,omitempty"` // the id of the pause that it has made
+	Except  []Target     `json:"except,omitempty"`   // the parts of the targets that this pause leaves out
+	Ended   PauseEntries `json:"ended,omitempty"`    // the pauses, or their parts, that a resume has ended
+
 	// Automatic is set for a resume at the end of a timed pause.
 	Automatic bool `json:"automatic,omitempty"`
 
@@ -117,11 +121,16 @@ func indexOfEvent(events []Event, commandID string) int {
 
 // addEvent stores a group's events with one more for a command. That of a seek has no targets: addMoves lists its
 // partitions as they are written.
-func (s *State) addEvent(id string, events []Event, cmd *Command) {
+func (s *State) addEvent(id string, events []Event, cmd *Command, ended PauseEntries) {
 	e := Event{Author: cmd.Author, ID: cmd.ID, Action: cmd.Action, At: s.now.Truncate(time.Millisecond), Until: cmd.Until}
 	if cmd.Action != SeekAction {
 		e.Targets = cmd.Targets
 	}
+	if cmd.Action == PauseAction {
+		e.PauseID = cmd.NewPauseID()
+		e.Except = cmd.Except
+	}
+	e.Ended = ended
 	s.putEvents(id, append(events, e))
 }
 

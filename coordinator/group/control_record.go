@@ -83,6 +83,9 @@ func (s *State) loadControls() {
 // reach a coordinator during the failover.
 func (s *State) loadControl(g *group) {
 	stored := decodeControl(s.Lookup(ControlRecord, g.id))
+	if len(stored.Pauses) > 0 && len(stored.Entries) == 0 {
+		stored.Entries = stored.PauseEntries(DecodeEvents(s.Lookup(EventsRecord, g.id)))
+	}
 
 	c := &control{group: g}
 	c.install(s, stored)

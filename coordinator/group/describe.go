@@ -75,6 +75,8 @@ type Description struct {
 	AwaitsOffsets   bool `json:"keeps_holds,omitempty"`      // only in the response to a command
 	RecordsAuthor   bool `json:"records_author,omitempty"`   // only in the response to a command
 	KnowsFrameworks bool `json:"knows_frameworks,omitempty"` // only in the response to a command
+	// Only in the response to a command. It is always true, but 0.9.0 lacks it.
+	KeepsPausesApart bool `json:"keeps_pauses_apart,omitempty"`
 	// Stalled has the ids of the members that hang or keep crashing. It is only in the response to a command that was
 	// validated.
 	Stalled []string `json:"stalled,omitempty"`

@@ -20,7 +20,7 @@
 //
 //	restarts and retries  restart, resume, silence, session, consumer_delivery
 //	seeks and pauses      control, control_{audit,command,encoding,events,frameworks,members,record}
-//	                      pause, pause_{offsets,removal,rules}, seek
+//	                      pause, pause_{copy,entries,offsets,removal,rules}, seek
 //	                      seek_{guard,logs,newcomers,progress,reads,revocation,verdict}
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
 //	ownership             edit, base, start, consumer_handover, static_handover

@@ -17,6 +17,7 @@ type Overview struct {
 	IsRefused, IsUnmirrored       bool   // see health.Conditions; set by the caller
 	ChangedAt                     int64  // Unix milliseconds of the last change of state; unknown unless positive
 	Pauses                        Pauses
+	PauseEntries                  PauseEntries
 	Seeks                         []Seek // sorted by partition
 	Members                       []OverviewMember
 	Offsets                       []OverviewOffset // by topic and partition; empty until decoded
@@ -100,6 +101,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 
 	if c := s.controls[id]; c != nil {
 		o.Pauses = c.Pauses
+		o.PauseEntries = c.Entries
 		o.Seeks = slices.Clone(c.Seeks)
 	}
 

@@ -1,16 +1,14 @@
 package group
 
 import (
-	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
-// A pause withholds partitions until they are resumed or its time is up. pause_rules.go decides which ones, and
+// A pause withholds partitions until they are resumed or its time is up. pause_entries.go decides which ones, and
 // pause_offsets.go which stay paused for lack of an offset. The assignors know nothing of pauses or seeks: the withheld
 // partitions are filtered out of what they have assigned.
 
@@ -26,22 +24,40 @@ func (c *control) storeStarts(e Editor, starts []Target, pauses Pauses, topics T
 	}
 }
 
+// withEntries returns a copy of the Control with other pauses, and without the rules that await an offset.
+func (c *control) withEntries(entries PauseEntries) Control {
+	planned := c.Control
+	planned.Entries = entries
+	planned.Pauses = entries.Rules(c.Pauses)
+	return planned
+}
+
 // endPauses resumes the partitions whose pause has reached its time limit, and those that have got the offset that they await.
 func (c *control) endPauses(s *State) {
 	if len(c.Pauses) == 0 {
 		return
 	}
 
-	planned, fits := c.withPauses(s, c.Pauses.WithoutAwaiting().withoutEnded(s.now))
+	planned := c.Control
+	left, ended := c.Entries.splitEnded(s.now)
+	if len(ended) > 0 {
+		planned = c.withEntries(left)
+	}
+
+	planned, fits := c.withAwaiting(s, planned)
 	switch {
 	case !fits:
 		// Too many partitions would await an offset, so everything stays paused until an operator resumes it.
-		planned.Pauses = c.Pauses.withoutPassedLimits(s.now)
-		planned.Uncommitted = c.Uncommitted
-	case c.Pauses.anyHasEnded(s.now):
-		s.addAutomaticResume(c.group.id, c.Pauses)
+		planned = c.withEntries(c.Entries.withoutPassedLimits(s.now))
+		planned.Pauses = append(planned.Pauses, c.Pauses.awaiting()...)
+	case len(ended) > 0:
+		s.addAutomaticResume(c.group.id, ended)
 	}
 
+	if len(ended) > 0 {
+		c.Entries = planned.Entries
+		c.markChanged(s)
+	}
 	if !slices.Equal(planned.Pauses, c.Pauses) {
 		c.Pauses = planned.Pauses
 		c.KeepsOut = planned.KeepsOut
@@ -123,88 +139,3 @@ func (c *control) keepsPaused(member string) bool {
 // IsCooperative reports whether a classic assignor is cooperative, going by its name. With a custom one whose name
 // lacks "cooperative", a pause may be reported as complete just before the members have revoked the partitions.
 func IsCooperative(assignor string) bool { return strings.Contains(assignor, "cooperative") }
-
-// ExportPauses returns a group's pauses as JSON, or "" if it has none.
-func (s *State) ExportPauses(id string) string {
-	c := s.controls[id]
-	if c == nil || len(c.Pauses) == 0 {
-		return ""
-	}
-
-	// As in encodeJSON, Marshal cannot fail.
-	text, _ := json.Marshal(Control{Pauses: c.Pauses, KeepsOut: c.KeepsOut, Uncommitted: c.Uncommitted})
-	return string(text)
-}
-
-// LastPausedAt returns when the newest rule in a result of ExportPauses was made, or the zero time if it has none.
-func LastPausedAt(exported string) (at time.Time) {
-	var c Control
-	if json.Unmarshal([]byte(exported), &c) != nil {
-		return at
-	}
-	for _, rule := range c.Pauses {
-		if rule.Since.After(at) {
-			at = rule.Since
-		}
-	}
-	return at
-}
-
-// WasResumedAfter reports whether a group's events have a resume that is later than the given time.
-func (s *State) WasResumedAfter(id string, at time.Time) bool {
-	return slices.ContainsFunc(DecodeEvents(s.Lookup(EventsRecord, id)), func(e Event) bool {
-		return e.Action == ResumeAction && e.At.After(at)
-	})
-}
-
-// ImportPauses adds a result of ExportPauses to the pauses of a group, which it creates if necessary. It reports
-// whether there was anything to add.
-func (e Editor) ImportPauses(id, exported string) bool {
-	s := e.s
-	if exported == s.ExportPauses(id) {
-		return false
-	}
-
-	var imported Control
-	if err := json.Unmarshal([]byte(exported), &imported); err != nil {
-		return false
-	}
-
-	// A pause that has ended meanwhile may leave partitions that await an offset, which endPauses decides.
-	pauses := imported.Pauses
-	if len(imported.Uncommitted) == 0 {
-		pauses = pauses.withoutEnded(s.now)
-	}
-	if len(pauses) == 0 {
-		return false
-	}
-
-	c := s.controls[id]
-	if c == nil {
-		c = &control{group: s.addGroup(id)}
-	} else {
-		pauses = c.Pauses.union(pauses)
-	}
-
-	// The group needs a record, because loadControls deletes the pauses of a group that does not exist.
-	if s.findAndLoad(id) == nil {
-		s.putGroupRecord(c.group, keyGroup, encodeEmptyGroup(s.now.UnixMilli()))
-		s.loadClassic(c.group)
-	}
-
-	merged := c.Control
-	merged.Pauses = pauses
-	merged.KeepsOut = c.KeepsOut || imported.KeepsOut
-	merged.Uncommitted = map[string]int32{}
-	maps.Copy(merged.Uncommitted, c.Uncommitted)
-	maps.Copy(merged.Uncommitted, imported.Uncommitted)
-	c.install(s, merged)
-	c.requestReassignment()
-
-	if checksAssignment(c.group.machine()) {
-		c.removeAllMembers(s, PauseAction)
-	}
-	c.markChanged(s)
-	c.advance(s)
-	return true
-}

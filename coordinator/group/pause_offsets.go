@@ -21,6 +21,16 @@ func (all Pauses) WithoutAwaiting() Pauses {
 	return slices.DeleteFunc(slices.Clone(all), func(rule Pause) bool { return rule.AwaitsOffset })
 }
 
+// awaiting returns the other rules.
+func (all Pauses) awaiting() (rules Pauses) {
+	for _, rule := range all {
+		if rule.AwaitsOffset {
+			rules = append(rules, rule)
+		}
+	}
+	return rules
+}
+
 // consumedTopics returns the partition count of each topic that the members read. If the group has none at present, it
 // goes by those from which a pause has taken partitions.
 func (c *control) consumedTopics(s *State) map[string]int32 {
@@ -77,10 +87,10 @@ func (c *control) withoutOffset(s *State, rules Pauses, counts map[string]int32)
 	return partitions
 }
 
-// withPauses returns a copy of the Control with new rules, and with one for each partition that they would resume
-// without an offset. It reports false if those do not fit into the record.
-func (c *control) withPauses(s *State, rules Pauses) (Control, bool) {
-	planned := c.Control
+// withAwaiting returns a planned Control with a rule for each partition that it would resume without an offset. It
+// reports false if those do not fit into the record.
+func (c *control) withAwaiting(s *State, planned Control) (Control, bool) {
+	rules := planned.Pauses.WithoutAwaiting()
 	planned.Pauses = slices.Clone(rules)
 	counts := c.consumedTopics(s)
 

@@ -1,18 +1,22 @@
 package group
 
 import (
-	"cmp"
+	"maps"
 	"slices"
+	"strconv"
 	"time"
 )
+
+// The rules sum up a group's pauses (pause_entries.go): what is paused, since when, and until when. Version 0.9.0 knows
+// only these. When a rule's time is up, it resumes that rule's target, but for what later rules say.
 
 // Pause is a rule that pauses a group, a topic or a partition, or exempts one from a wider pause.
 type Pause struct {
 	Topic     string    `json:"topic"`             // the topic's name; empty for the whole group
 	Partition int32     `json:"partition"`         // the partition's number; -1 for all
-	Since     time.Time `json:"since"`             // when the rule was made
-	Until     time.Time `json:"until,omitzero"`    // when it ends by itself
-	Resumed   bool      `json:"resumed,omitempty"` // the rule exempts its target from an older, wider pause
+	Since     time.Time `json:"since"`             // since when the target has been paused
+	Until     time.Time `json:"until,omitzero"`    // when its last pause ends by itself
+	Resumed   bool      `json:"resumed,omitempty"` // the rule exempts its target from a wider rule
 	// AwaitsOffset is set if the pause has ended, but the target has no offset yet. See pause_offsets.go.
 	AwaitsOffset bool `json:"awaits_offset,omitempty"`
 }
@@ -32,10 +36,7 @@ func (r *Pause) covers(p Partition) bool {
 	}
 }
 
-// hasEnded reports whether the rule has a time limit that has passed.
-func (r *Pause) hasEnded(now time.Time) bool { return !r.Until.IsZero() && !r.Until.After(now) }
-
-// Pauses are a group's rules, oldest first. The newest one that covers a partition applies. A value is never modified.
+// Pauses are a group's rules. The last one that covers a partition applies. A value is never modified.
 type Pauses []Pause
 
 // Of returns the rule that pauses a partition, or nil.
@@ -56,105 +57,136 @@ func (all Pauses) Of(p Partition) *Pause {
 // Has reports whether a partition is paused.
 func (all Pauses) Has(p Partition) bool { return all.Of(p) != nil }
 
-// With returns the rules after a pause or resume command.
-func (all Pauses) With(cmd *Command, now time.Time) Pauses {
-	rules := slices.Clone(all)
-	for _, target := range cmd.Targets {
-		rule := Pause{
-			Topic:     target.Topic,
-			Partition: target.Partition,
-			Since:     now,
-			Until:     cmd.Until,
-			Resumed:   cmd.Action == ResumeAction,
-		}
-		outlasting := rules.outlasting(rule)
-		rules = append(rules.add(rule), outlasting...)
-	}
-	return rules
-}
-
-// outlasting returns the rules that have to follow a new one, so that its time limit does not end a narrower pause.
-func (all Pauses) outlasting(wide Pause) (kept Pauses) {
-	if wide.Resumed || wide.Until.IsZero() {
-		return nil
-	}
-
+// Since returns when the first of the paused targets was paused.
+func (all Pauses) Since() (first time.Time) {
 	for _, rule := range all {
-		isNarrower := wide.covers(rule.target()) && rule.target() != wide.target()
-		endsLater := !rule.Resumed && (rule.Until.IsZero() || rule.Until.After(wide.Until))
-		switch {
-		case isNarrower && endsLater:
-			kept = append(kept, rule)
-		case isNarrower && kept.Has(rule.target()):
-			// It was an exception to a rule that is kept, and is one again when the new rule ends.
-			kept = append(kept, Pause{Topic: rule.Topic, Partition: rule.Partition, Since: wide.Since, Until: wide.Until})
+		if !rule.Resumed && (first.IsZero() || rule.Since.Before(first)) {
+			first = rule.Since
 		}
 	}
-	return kept
+	return first
 }
 
-// add appends a rule in place of those that it covers. It overwrites the receiver, so it is only for building a new
-// value.
-func (all Pauses) add(rule Pause) Pauses {
-	rules := slices.DeleteFunc(all, func(older Pause) bool { return rule.covers(older.target()) })
-	if !rule.Resumed {
-		return append(rules, rule)
-	}
+var wholeGroup = Partition{Index: AllPartitions}
 
-	// An exemption is needed only from a wider pause. It has no end of its own, and disappears with that pause.
-	if !rules.Has(rule.target()) {
-		return rules
+// parentOf returns a partition's topic, or for a topic the whole group.
+func parentOf(p Partition) Partition {
+	if p.Index == AllPartitions {
+		return wholeGroup
 	}
-	rule.Until = time.Time{}
-	return append(rules, rule)
+	return Partition{p.Topic, AllPartitions}
 }
 
-// anyHasEnded reports whether withoutEnded would change the rules.
-func (all Pauses) anyHasEnded(now time.Time) bool {
-	return slices.ContainsFunc(all, func(rule Pause) bool { return rule.hasEnded(now) })
+// targetSet is for lists of targets that may name every partition.
+type targetSet map[Partition]bool
+
+func setOf(targets []Target) targetSet {
+	set := targetSet{}
+	for _, t := range targets {
+		set[t.partition()] = true
+	}
+	return set
 }
 
-// withoutEnded returns the rules with each pause that has ended turned into a resume. Merely deleting it would leave
-// its target under an older, wider pause.
-func (all Pauses) withoutEnded(now time.Time) Pauses {
-	if !all.anyHasEnded(now) {
-		return all
+func (s targetSet) covers(p Partition) bool { return s[p] || s[parentOf(p)] || s[wholeGroup] }
+
+// Rules returns the rules for the pauses, wider ones first. What the previous rules paused keeps its time from them.
+func (all PauseEntries) Rules(previous Pauses) (rules Pauses) {
+	named := targetSet{}
+	for _, rule := range previous {
+		named[rule.target()] = true
+	}
+	var included, excepted []targetSet
+	for i, e := range all {
+		included = append(included, setOf(e.Targets))
+		excepted = append(excepted, setOf(e.Except))
+		maps.Copy(named, included[i])
+		maps.Copy(named, excepted[i])
 	}
 
-	var rules Pauses
-	for _, rule := range all {
-		if rule.hasEnded(now) {
-			rule.Resumed = true
+	ruleFor := func(p Partition) Pause {
+		rule := Pause{Resumed: true}
+		for i, e := range all {
+			if !included[i].covers(p) || excepted[i].covers(p) {
+				continue
+			}
+			if rule.Resumed || e.Since.Before(rule.Since) {
+				rule.Since = e.Since
+			}
+			if rule.Resumed || outlasts(e.Until, rule.Until) {
+				rule.Until = e.Until
+			}
+			rule.Resumed = false
 		}
-		rules = rules.add(rule)
+		if earlier := previous.Of(p); !rule.Resumed && earlier != nil && earlier.Since.Before(rule.Since) {
+			rule.Since = earlier.Since
+		}
+		return rule
+	}
+
+	// A target needs a rule only if it differs from what includes it.
+	for _, p := range slices.SortedFunc(maps.Keys(named), Partition.Compare) {
+		rule, wider := ruleFor(p), Pause{Resumed: true}
+		if p != wholeGroup {
+			wider = ruleFor(parentOf(p))
+		}
+		if rule.Resumed == wider.Resumed && rule.Since.Equal(wider.Since) && rule.Until.Equal(wider.Until) {
+			continue
+		}
+
+		if rule.Resumed {
+			rule.Since = wider.Since
+		}
+		rule.Topic, rule.Partition = p.Topic, p.Index
+		rules = append(rules, rule)
 	}
 	return rules
 }
 
-// withoutPassedLimits returns the rules with each pause that should have ended turned into one without a time limit.
-func (all Pauses) withoutPassedLimits(now time.Time) Pauses {
-	rules := slices.Clone(all)
-	for i := range rules {
-		if rules[i].hasEnded(now) {
-			rules[i].Until = time.Time{}
+// PauseEntries returns the group's pauses. If only the rules were stored, it makes entries of those, with the authors
+// that the events show.
+func (c *Control) PauseEntries(events []Event) (entries PauseEntries) {
+	if len(c.Entries) > 0 {
+		return c.Entries
+	}
+
+	rules := c.Pauses.WithoutAwaiting()
+	for i, rule := range rules {
+		if rule.Resumed {
+			continue
+		}
+
+		// Several pauses may have become one rule, so none of their ids may end it.
+		target := Target{Topic: rule.Topic, Partition: rule.Partition}
+		id := strconv.FormatInt(max(0, rule.Since.UnixMilli()), 36)
+		e := PauseEntry{ID: id, Since: rule.Since, Author: authorOf(rule, events), Until: rule.Until, Targets: []Target{target}}
+		for _, later := range rules[i+1:] {
+			if rule.covers(later.target()) && (later.Resumed || outlasts(rule.Until, later.Until)) {
+				e.Except = append(e.Except, Target{Topic: later.Topic, Partition: later.Partition})
+			}
+		}
+
+		if last := len(entries) - 1; last >= 0 && entries[last].isContinuedBy(e) {
+			entries[last].Targets = append(entries[last].Targets, target)
+		} else {
+			entries = entries.add(e.limitedTo(e.Targets, e.Except))
 		}
 	}
-	return rules
+	return entries
 }
 
-// union returns rules that pause whatever either all or other pauses. Where both do, the times are those of other.
-func (all Pauses) union(other Pauses) Pauses {
-	// This order puts wider rules first, so that adding one never drops a narrower one.
-	candidates := slices.Concat(all, other)
-	slices.SortStableFunc(candidates, func(a, b Pause) int { return a.target().Compare(b.target()) })
+// isContinuedBy reports whether the entries for two rules are parts of one pause.
+func (e PauseEntry) isContinuedBy(next PauseEntry) bool {
+	return e.ID == next.ID && e.Author == next.Author && e.Until.Equal(next.Until) && len(e.Except)+len(next.Except) == 0
+}
 
-	var rules Pauses
-	for _, rule := range candidates {
-		// An exemption survives only if neither side pauses its target.
-		if pause := cmp.Or(other.Of(rule.target()), all.Of(rule.target())); pause != nil {
-			rule = Pause{Topic: rule.Topic, Partition: rule.Partition, Since: pause.Since, Until: pause.Until}
+// authorOf returns the author of a rule, given its group's events, oldest first. It is empty if that is unknown.
+func authorOf(rule Pause, events []Event) Author {
+	target := Target{Topic: rule.Topic, Partition: rule.Partition}
+	for _, event := range slices.Backward(events) {
+		if event.Action == PauseAction && event.Until.Equal(rule.Until) && slices.Contains(event.Targets, target) {
+			return event.Author
 		}
-		rules = rules.add(rule)
 	}
-	return rules
+	return Author{}
 }

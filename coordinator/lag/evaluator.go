@@ -335,8 +335,7 @@ func (e *evaluator) statusSince(status health.Status, partitions []partitionProg
 		return time.Time{}
 	}
 	if status == health.StatusPaused {
-		// The oldest rule is never an exemption.
-		return e.group.Pauses[0].Since
+		return e.group.Pauses.Since()
 	}
 
 	var earliest diagnosis.Time

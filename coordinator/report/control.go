@@ -38,45 +38,64 @@ func (r *Report) isPaused() bool {
 	return lag.PausesUnknownTopic(r.Control.Pauses, slices.Compact(topics))
 }
 
+// pauseEntries returns the pauses in force.
+func (r *Report) pauseEntries() group.PauseEntries {
+	// The group may have no offset in a paused partition, and the report no row for it.
+	pausesPartition := func(rule group.Pause) bool { return !rule.Resumed && rule.Partition != group.AllPartitions }
+	if !r.isPaused() && !slices.ContainsFunc(r.control().Pauses, pausesPartition) {
+		return nil
+	}
+	return r.control().PauseEntries(r.Events)
+}
+
 // DescribePauses returns a line for each pause in force, with its author. An author's words are not the sidecars' advice,
 // so they are in no sentence of the explanation.
 func (r *Report) DescribePauses() (lines []string) {
-	var names []string
-	pauses := r.control().Pauses
-	for i, rule := range pauses {
-		isResumedInParts := rule.Partition == group.AllPartitions && !r.isPaused()
-		if rule.Resumed || isResumedInParts {
-			continue
-		}
-		names = append(names, TargetName(rule.Topic, rule.Partition))
-		if continuesCommand(pauses, i) {
-			continue
-		}
-
-		line := phrase.ShortList(names, ", ") + " at " + phrase.ExactTime(rule.Since)
-		author := group.AuthorOf(rule, r.Events)
-		if rule.AwaitsOffset {
-			line += ", until it has an offset"
-		}
-		if author.User != "" {
-			line += " by " + author.User
-		}
-		if author.Reason != "" {
-			line += ": " + author.Reason
-		}
-		lines = append(lines, line)
-		names = nil
+	for _, e := range r.pauseEntries() {
+		lines = append(lines, DescribePause(e))
+	}
+	if names := r.awaitingNames(); len(names) > 0 {
+		lines = append(lines, phrase.ShortList(names, ", ")+", until it has an offset")
 	}
 	return lines
 }
 
-// continuesCommand reports whether one command has made rule i and the next.
-func continuesCommand(pauses group.Pauses, i int) bool {
-	if i+1 == len(pauses) {
-		return false
+// DescribePause returns what a pause covers, its times, its id and its author. The text is not escaped.
+func DescribePause(e group.PauseEntry) string {
+	text := PauseScope(e) + " at " + phrase.ExactTime(e.Since.Local())
+	if !e.Until.IsZero() {
+		text += " until " + phrase.ExactTime(e.Until.Local())
 	}
-	rule, next := pauses[i], pauses[i+1]
-	return next.Since.Equal(rule.Since) && next.Resumed == rule.Resumed && next.AwaitsOffset == rule.AwaitsOffset
+	return text + " (id " + e.ID + ")" + e.Attribution()
+}
+
+// PauseScope names what a pause covers.
+func PauseScope(e group.PauseEntry) string {
+	list := func(targets []group.Target) string {
+		var names []string
+		for _, t := range targets {
+			names = append(names, TargetName(t.Topic, t.Partition))
+		}
+		return phrase.ShortList(names, ", ")
+	}
+
+	switch {
+	case len(e.Targets) == 0:
+		return "topics that this login may not see"
+	case len(e.Except) > 0:
+		return list(e.Targets) + " except " + list(e.Except)
+	}
+	return list(e.Targets)
+}
+
+// awaitingNames names what is paused only because it has no offset.
+func (r *Report) awaitingNames() (names []string) {
+	for _, rule := range r.control().Pauses {
+		if rule.AwaitsOffset {
+			names = append(names, TargetName(rule.Topic, rule.Partition))
+		}
+	}
+	return names
 }
 
 // WhyAwaitsOffset says why paused partitions without an offset are not resumed.
@@ -87,12 +106,7 @@ func WhyAwaitsOffset(partitions string) string {
 
 // PauseWarning returns the WhyAwaitsOffset for the group's paused partitions, and the fix. It is "" if all have an offset.
 func (r *Report) PauseWarning() string {
-	var names []string
-	for _, rule := range r.control().Pauses {
-		if rule.AwaitsOffset {
-			names = append(names, TargetName(rule.Topic, rule.Partition))
-		}
-	}
+	names := r.awaitingNames()
 	for i, o := range r.Offsets {
 		if rule := r.pauseOf(&r.Offsets[i]); o.Offset < 0 && rule != nil && !rule.AwaitsOffset {
 			names = append(names, phrase.Partition(o.Topic, o.Partition))
@@ -138,28 +152,19 @@ func (r *Report) checkPauses(p *problems) {
 	if !r.isPaused() {
 		return
 	}
-	var sentences, names []string
-	pauses := r.Control.Pauses
-	for i, rule := range pauses {
-		names = append(names, TargetName(rule.Topic, rule.Partition))
-		if continuesCommand(pauses, i) {
-			continue
-		}
-		what := phrase.ShortList(names, ", ")
-		if names = nil; rule.Resumed {
-			sentences = append(sentences, "The pause no longer applies to "+what+".")
-			continue
-		}
-		if rule.AwaitsOffset {
-			sentences = append(sentences, "A pause has ended, except in "+what+", where the group has no offset.")
-			continue
-		}
+	var sentences []string
+	entries := r.pauseEntries()
+	for _, e := range entries {
 		until := "it is resumed"
-		if !rule.Until.IsZero() {
-			until = r.formatDeadline(rule.Until)
+		if !e.Until.IsZero() {
+			until = r.formatDeadline(e.Until)
 		}
 		sentences = append(sentences, fmt.Sprintf("An operator paused %s at %s (%s ago), until %s.",
-			what, rule.Since.Format(timeOfDay), r.formatSince(rule.Since), until))
+			PauseScope(e), e.Since.Format(timeOfDay), r.formatSince(e.Since), until))
+	}
+	if names := r.awaitingNames(); len(names) > 0 {
+		sentences = append(sentences,
+			"A pause has ended, except in "+phrase.ShortList(names, ", ")+", where the group has no offset.")
 	}
 	if holding := r.Control.Holding; len(holding) > 0 && len(r.seeksIn(group.Withheld)) == 0 {
 		sentences = append(sentences, "The pause has not reached "+memberNames(holding)+" yet.")
@@ -168,7 +173,7 @@ func (r *Report) checkPauses(p *problems) {
 		sentences = append(sentences, "Kafka Streams applications wait outside a paused group.")
 	}
 	add := p.add(sentences[0], sentences[1:]...)
-	if removed := r.removedSince(pauses[0].Since); len(removed) > 0 {
+	if removed := r.removedSince(r.Control.Pauses.Since()); len(removed) > 0 {
 		add("the pause removed %s for not responding: restart any that still hangs", memberNames(removed))
 	}
 	if suspects := r.pausedSuspects(); len(suspects) > 0 {
@@ -178,12 +183,13 @@ func (r *Report) checkPauses(p *problems) {
 	if warning := r.PauseWarning(); warning != "" {
 		add("%s", warning)
 	}
-	if len(pauses.WithoutAwaiting()) == 0 {
+	if len(entries) == 0 {
 		add("to see those seeks, run").with(r.Address.Groups("resume").ForGroups(r.Group))
-		return
 	}
-
-	add("to end the pause now, run").with(r.Address.Groups("resume").With("--execute").ForGroups(r.Group))
+	for _, e := range entries {
+		add("ask whoever paused %s whether its reason still applies; only if it does not, end that pause", PauseScope(e)).
+			with(r.Address.Groups("resume").With("--id", e.ID, "--execute").ForGroups(r.Group))
+	}
 }
 
 // removedSince returns the members that a pause or resume has removed after then.

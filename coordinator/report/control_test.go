@@ -67,7 +67,7 @@ func TestPausesAndSeeksAreExplained(t *testing.T) {
 				{Topic: "t", Since: now.Add(-5 * time.Minute), Until: now.Add(10 * time.Minute)}}}
 		}, "paused", []string{
 			"An operator paused t-0 at 14:59:05Z (5 minutes ago), until 15:14:05Z (10 minutes from now).",
-			"'offset-sidecar groups resume --execute orders'", "--topic t:0 --to '<OFFSET>' --live orders",
+			"ask whoever paused t-0", "'offset-sidecar groups resume --id ", "--topic t:0 --to '<OFFSET>' --live orders",
 		}, []string{"healthy", "without partitions", "not consuming"}},
 		"another partition is stalled": {func(r *Report, now time.Time) {
 			r.Control = &group.Control{Pauses: group.Pauses{{Topic: "t"}}}

@@ -113,13 +113,11 @@ func (r *Report) checkClaim(p *problems) {
 	verdict := "The group is coordinated by sidecar cluster " + r.SidecarCluster +
 		", which alone knows its members and status."
 	details := []string{"By Kafka's copy of its offsets, it has " + r.formatLag() + "."}
-	for _, rule := range r.control().Pauses {
-		action := "paused"
-		if rule.Resumed {
-			action = "resumed"
-		}
-		details = append(details, fmt.Sprintf("An operator %s %s %s ago.",
-			action, TargetName(rule.Topic, rule.Partition), r.formatSince(rule.Since)))
+	for _, e := range r.pauseEntries() {
+		details = append(details, fmt.Sprintf("An operator paused %s %s ago.", PauseScope(e), r.formatSince(e.Since)))
+	}
+	if names := r.awaitingNames(); len(names) > 0 {
+		details = append(details, "It stays paused in "+phrase.ShortList(names, ", ")+", where it has no offset.")
 	}
 	p.add(verdict, details...)("run this command again with --bootstrap set to one of those sidecars")
 }

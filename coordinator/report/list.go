@@ -55,6 +55,9 @@ type GroupSummary struct {
 	// At a broker, the sidecar cluster that has claimed the group.
 	SidecarCluster string `json:"sidecar_cluster,omitempty"`
 
+	// The pauses in force, each with its user and reason.
+	Paused group.PauseEntries `json:"pauses,omitempty"`
+
 	pauses     group.Pauses
 	isReleased bool
 }
@@ -132,6 +135,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 		if s.Lookup(group.ControlRecord, id) != nil {
 			overview, _ := s.Overview(id, loop.Topics())
 			entry.pauses = overview.Pauses
+			entry.Paused = overview.PauseEntries
 		}
 		if exists {
 			entry.LastRebalance = lastRebalanceAt(s, &sum, rebalances.byGroup[id], all.ActiveSince)
@@ -252,23 +256,20 @@ func (e *GroupSummary) addLag(scanned *health.Group) {
 	})
 	e.Status = status.String()
 	if status == health.StatusPaused {
-		e.StatusSince = e.pauses[0].Since
+		e.StatusSince = e.pauses.Since()
 	} else if status > health.StatusPaused {
 		e.StatusSince = scanned.ProgressSince
 	}
 }
 
-// extentOf returns how much of a group is paused, as far as its newest pause or resume shows that.
+// extentOf returns how much of a group is paused, as far as its rules show that.
 func extentOf(pauses group.Pauses) diagnosis.Pause {
-	if len(pauses) == 0 {
-		return diagnosis.NotPaused
-	}
-
-	newest := pauses[len(pauses)-1]
 	switch {
-	case newest.Resumed:
+	case len(pauses) == 0:
+		return diagnosis.NotPaused
+	case slices.ContainsFunc(pauses, func(rule group.Pause) bool { return rule.Resumed }):
 		return diagnosis.MayBePaused
-	case newest.Topic == "":
+	case pauses[0].Topic == "":
 		return diagnosis.FullyPaused
 	}
 	return diagnosis.PartlyPaused

@@ -25,7 +25,7 @@ func (r *Report) computeProgress() {
 
 	all := r.partitionsWithStatus(status)
 	if len(all) == 0 {
-		r.StatusSince = r.Control.Pauses[0].Since
+		r.StatusSince = r.Control.Pauses.Since()
 		r.StatusWhy = "the group has no offsets in what is paused"
 		return
 	}

@@ -99,11 +99,12 @@ func TestPauseShowsItsAuthorAsText(t *testing.T) {
 	const reason = `<img src="data:,"> 'offset-sidecar groups delete g'`
 	now := time.Now()
 	list, r := crashLoop(now)
-	r.Control = &group.Control{Pauses: group.Pauses{{Topic: "orders", Partition: 2}}}
 	r.Events = []group.Event{{
 		Action: group.PauseAction, At: now.Add(-5 * time.Minute), Author: group.Author{User: "oncall", Reason: reason},
 		Targets: []group.Target{{Topic: "orders", Partition: 2}},
 	}}
+	pauses := group.PauseEntries{{Author: r.Events[0].Author, Targets: r.Events[0].Targets}}
+	r.Control = &group.Control{Pauses: pauses.Rules(nil), Entries: pauses}
 	paused := func(p *admin.Probe) {
 		p.Group = func(context.Context, string) (*report.Report, error) { return r, nil }
 	}

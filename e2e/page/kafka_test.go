@@ -135,7 +135,7 @@ func TestCommandsFromThePageWork(t *testing.T) {
 
 	rig.Produce(t, k.Addrs(), orders, 4020, 4030)
 	b.do("nav a", "click")
-	b.expect("#groups tr", "No consumer running", "1 partition paused")
+	b.expect("#groups tr", "No consumer running", "1 partition paused", "Paused orders-1 by ana: bad <b>release</b>")
 	b.do("#groups tbody a", "click")
 	b.do("#chart .curve >> nth=0", "waitFor", map[string]string{"state": "attached"})
 	b.do("#chart", "press", "End")

@@ -189,7 +189,10 @@ func TestControlResponseHidesTopics(t *testing.T) {
 		Members: []group.MemberDescription{{Topics: []string{"open", "secret"}, Partitions: partitions, Moving: partitions}},
 		Control: &group.Control{
 			Pauses: group.Pauses{{Topic: "open"}, {Topic: "secret"}},
-			Seeks:  []group.Seek{{Target: group.Target{Topic: "open"}}, {Target: group.Target{Topic: "secret"}}},
+			Entries: group.PauseEntries{
+				{Targets: []group.Target{{Topic: "secret", Partition: -1}}, Except: []group.Target{{Topic: "secret"}}},
+			},
+			Seeks: []group.Seek{{Target: group.Target{Topic: "open"}}, {Target: group.Target{Topic: "secret"}}},
 		},
 	})
 	req := command.ControlRequest("g", nil, true)

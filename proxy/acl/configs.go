@@ -144,6 +144,12 @@ func (c *Check) hideInDescription(text string) *string {
 	}
 	if control := description.Control; control != nil {
 		control.Pauses = slices.DeleteFunc(control.Pauses, func(p group.Pause) bool { return hidden(p.Topic) })
+		hiddenTarget := func(t group.Target) bool { return hidden(t.Topic) }
+		for i := range control.Entries {
+			e := &control.Entries[i]
+			e.Targets = slices.DeleteFunc(e.Targets, hiddenTarget)
+			e.Except = slices.DeleteFunc(e.Except, hiddenTarget)
+		}
 		control.Seeks = slices.DeleteFunc(control.Seeks, func(s group.Seek) bool { return hidden(s.Topic) })
 	}
 

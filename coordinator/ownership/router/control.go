@@ -141,6 +141,7 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	described.AwaitsOffsets = true
 	described.RecordsAuthor = true
 	described.KnowsFrameworks = true
+	described.KeepsPausesApart = true
 
 	// The offsets and pauses are copied upstream without delay, and the description shows how far that has got.
 	rt.loop.Update(func(now time.Time, m *ownership.Machine) {
@@ -176,7 +177,8 @@ func parseCommand(req *kmsg.IncrementalAlterConfigsRequest) (cmd *group.Command,
 	if len(req.Resources) != 1 || len(configs) != 1 || configs[0].Value == nil {
 		return nil, fmt.Errorf("a request for %s must name one group and set nothing else", command.ControlConfig)
 	}
-	if err := json.Unmarshal([]byte(*configs[0].Value), &cmd); err != nil {
+	cmd, err = command.DecodeControl(*configs[0].Value)
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", command.ControlConfig, err)
 	}
 	return cmd, nil

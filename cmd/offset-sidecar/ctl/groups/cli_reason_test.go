@@ -43,6 +43,8 @@ func TestChangesOfRunningGroupHaveAnAuthor(t *testing.T) {
 
 		for command, want := range map[string]string{
 			"describe g":                "\npaused +t-1, t-2 at .* by oncall: =bad.*record\n",
+			"explain g":                 "\nPauses\n +t-1, t-2 at .* by oncall: =bad.*record\n",
+			"list":                      "\nPauses\n +g: t-1, t-2 at .* by oncall: =bad.*record\n",
 			"history g --events":        `^REQUESTED .*\n.* pause +t-1, t-2 +oncall +=bad.*record\n$`,
 			"history g --events -o csv": ",oncall,'=bad",
 		} {
@@ -50,9 +52,10 @@ func TestChangesOfRunningGroupHaveAnAuthor(t *testing.T) {
 		}
 
 		g.expect("seek g --topic t:1,2 --to 10 --live --user dba --reason skip --execute", exit.OK)
-		g.expect("resume g --user dba --execute", exit.OK)
+		g.expect("resume g --user dba --execute", exit.OK, "This ends:\n +the pause of t-1, t-2 at .* by oncall: =bad.*record\n")
 		g.awaitEvents("g", "pause/oncall/=bad\x1b[2Jrecord seek/dba/skip resume/dba/")
 		cmdtest.AssertLacks(t, g.expect("describe g", exit.OK), "oncall")
+		g.expect("history g --events", exit.OK, "resume .*; ends the pause of t-1, t-2 by oncall: =bad")
 	})
 }
 

@@ -265,7 +265,7 @@ func TestUndoAndRangeNameTheSkipsThatTheyBringBack(t *testing.T) {
 			then := moment()
 			g.expect(seek+"4 --user ann --reason poison", exit.OK)
 
-			const skip = `t-0 from 1 to 3, skipped at \S+ by ann \("poison"\)`
+			const skip = `t-0 from 1 to 3, skipped at \S+ by ann: poison`
 			g.expect("undo g --to "+then+flag, exit.OK, skip, "groups seek --topic t:0 --to 4 ")
 			g.expect("undo g -o json --to "+then+flag, exit.OK, `"recorded_skips"`, `"reason": *"poison"`, `"keep_skipped"`)
 			cmdtest.AssertLacks(t, g.expect("undo g --to "+moment()+flag, exit.OK), "on purpose")

@@ -58,12 +58,12 @@ func (p *pauseChange) fitToFramework(ctx context.Context, d *group.Description) 
 
 // pausesAfter returns the group's pauses once the command has been executed.
 func (p *pauseChange) pausesAfter(d *group.Description) group.Pauses {
-	return d.Control.Pauses.WithoutAwaiting().With(&p.cmd, time.Now())
+	return d.Control.Entries.With(&p.cmd, time.Now()).Rules(nil)
 }
 
 // keepCopartitioned extends the command to all the group's topics, if those would otherwise have different partitions.
 func (p *pauseChange) keepCopartitioned(ctx context.Context, d *group.Description, framework string) error {
-	if isWholeGroup := p.cmd.Targets[0].Topic == ""; isWholeGroup {
+	if isWholeGroup := p.cmd.Targets[0].Topic == "" && len(p.cmd.Except) == 0; isWholeGroup {
 		return nil
 	}
 	partitions, err := subscribedPartitions(ctx, p.client.Kafka, d)
@@ -72,6 +72,10 @@ func (p *pauseChange) keepCopartitioned(ctx context.Context, d *group.Descriptio
 	}
 	if areCopartitioned(partitions, p.pausesAfter(d).Has) {
 		return nil
+	}
+
+	if len(p.cmd.Except) > 0 {
+		return fmt.Errorf("%s needs the same partitions in all the topics that it reads; name each in --except", framework)
 	}
 
 	var extended selection

@@ -32,9 +32,24 @@ func pauseFlags() []cli.Flag {
 	})
 }
 
-var untilFlag = []cli.Flag{&cli.StringFlag{
-	Name: "until", Usage: "resume automatically at `TIME`: " + phrase.FutureTimeHelp, DefaultText: "never",
-}}
+func pauseOnlyFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{
+			Name: "until", Usage: "end this pause automatically at `TIME`: " + phrase.FutureTimeHelp, DefaultText: "never",
+		},
+		&cli.GenericFlag{
+			Name: "except", Value: &subcommand.Values{}, Usage: "leave `TOPIC[:PARTITION,…]` out of this pause; may be repeated",
+		},
+		&cli.StringFlag{Name: "id", Usage: "give the pause this `ID`, for 'groups resume --id'", DefaultText: "a random one"},
+	}
+}
+
+var resumeOnlyFlags = []cli.Flag{
+	&cli.StringFlag{Name: "id", Usage: "end only the pause with this `ID`", DefaultText: "every pause"},
+}
+
+var errPausesOverwrite = errors.New("the active sidecar runs 0.9.0 or older, where this could end other people's pauses; " +
+	"upgrade all sidecars first, or use that sidecar's own binary")
 
 // pauseChange is a pause or resume of one group. plan sets its fields, and run only reads them.
 type pauseChange struct {
@@ -43,9 +58,7 @@ type pauseChange struct {
 	cmd    group.Command
 	result *pauseResult
 
-	// before has the pauses that an undo must bring back.
-	before group.Pauses
-	// keptOut means that those pauses have removed all members.
+	// keptOut means that the earlier pauses have removed all members.
 	keptOut bool
 	// assignor is the group's protocol name.
 	assignor string
@@ -116,6 +129,18 @@ func parsePauseCommand(c *subcommand.Invocation, action group.Action) (group.Com
 	}
 	cmd := group.Command{Author: audit.Author(c), ID: rand.Text(), Action: action, Targets: targets}
 
+	// An empty variable in a script must not end everybody's pauses.
+	cmd.PauseID = c.String("id")
+	if c.IsSet("id") && (cmd.PauseID == "" || len(cmd.PauseID) > group.MaxAuthorBytes) {
+		return group.Command{}, c.UsageError(fmt.Sprintf("--id must have 1 to %d bytes", group.MaxAuthorBytes))
+	}
+	if action == group.PauseAction {
+		cmd.Except, err = parseExceptions(c, targets)
+		if err != nil {
+			return group.Command{}, err
+		}
+	}
+
 	if c.IsSet("until") {
 		cmd.Until, err = phrase.ParseFutureTime(c.String("until"), time.Now())
 		if err != nil {
@@ -125,6 +150,16 @@ func parsePauseCommand(c *subcommand.Invocation, action group.Action) (group.Com
 
 	cmd.DeadlineMillis = releaseTimeoutMillis(c)
 	return cmd, checkReleaseTimeout(c)
+}
+
+// parseExceptions returns the topics and partitions of --except.
+func parseExceptions(c *subcommand.Invocation, targets selection) ([]group.Target, error) {
+	except, err := remote.TopicsIn(c, "except")
+	isExcepted := func(t group.Target) bool { return anyCovers(except, t.Topic, t.Partition) }
+	if slices.ContainsFunc(targets, isExcepted) {
+		return nil, c.UsageError("--except must name only a part of each --topic")
+	}
+	return except, err
 }
 
 // plan validates the command and prints its effect. It reports whether there is one.
@@ -141,6 +176,9 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 			err = fmt.Errorf("%w%s", err, phrase.DidYouMean(p.group, known.Groups()))
 		}
 	}
+	if err == nil && !d.KeepsPausesApart {
+		err = errPausesOverwrite
+	}
 	if err != nil {
 		return false, fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
 	}
@@ -152,7 +190,6 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	}
 
 	p.planned = d
-	p.before = d.Control.Pauses.WithoutAwaiting()
 	p.keptOut = d.Control.KeepsOut
 	p.assignor = d.Protocol
 	p.stalled = sidecars.AddStalled(&p.cmd, d)
@@ -162,7 +199,9 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	}
 
 	out := p.invocation.Stdout
-	phrase.Fprintf(out, "Pausing %s %s.\n", p.describe(p.cmd.Targets), p.until())
+	phrase.Fprintf(out, "Pausing %s %s.\n", p.describeScope(), p.until())
+	p.result.Others = d.Control.Entries.Within(p.cmd.Targets)
+	p.printPauses("Other pauses apply there too, and end on their own terms:", p.result.Others)
 	p.warnAboutFramework(d, group.PauseAction)
 	if len(d.Members) > 0 && !frameworkOf(d).ChecksAssignment {
 		p.impact.Affected = printImpact(out, d, p.cmd.Targets)
@@ -205,14 +244,18 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	// An earlier resume may still be waiting for a member that this one can remove. It then has an effect even though
 	// nothing is paused.
 	endsWait := d.Control.Reassign && p.cmd.Removal() != nil
+	p.selectPauses(d)
 	if !endsWait {
 		p.dropUnpausedTargets(d.Control.Pauses)
 	}
 	if len(p.cmd.Targets) == 0 {
+		p.printPauses("These pauses stay in force:", p.result.Others)
 		return false, nil
 	}
 
 	phrase.Fprintf(p.invocation.Stdout, "Resuming %s.\n", p.describe(p.cmd.Targets))
+	p.printPauses("This ends:", p.result.Ended)
+	p.printPauses("These pauses stay in force:", p.result.Others)
 	if len(d.Members) > 0 {
 		p.impact.Affected = printImpact(p.invocation.Stdout, d, nil)
 		p.printRemoval(&p.cmd, p.stalled)
@@ -226,25 +269,46 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	return true, err
 }
 
-// dropUnpausedTargets removes from the command each target of which no part is paused, with a notice.
-func (p *pauseChange) dropUnpausedTargets(pauses group.Pauses) {
+// selectPauses makes a resume name the pauses that its plan shows, so that it ends none that is made later.
+func (p *pauseChange) selectPauses(d *group.Description) {
+	p.result.Ended = d.Control.Entries.EndedBy(&p.cmd)
+	p.cmd.Ends = []group.PauseRef{}
+	var targets []group.Target
+	for _, e := range p.result.Ended {
+		p.cmd.Ends = append(p.cmd.Ends, e.PauseRef)
+		targets = append(targets, e.Targets...)
+	}
+
+	// By itself, --id stands for that pause's targets.
+	if p.cmd.PauseID != "" && !p.invocation.IsSet("topic") && len(targets) > 0 {
+		p.cmd.Targets = targets
+	}
+	p.result.Others = d.Control.Entries.With(&p.cmd, time.Now()).Within(p.cmd.Targets)
+}
+
+// dropUnpausedTargets removes from a resume each target in which it has nothing to do, with a notice.
+func (p *pauseChange) dropUnpausedTargets(rules group.Pauses) {
 	var kept []group.Target
 	for _, t := range p.cmd.Targets {
-		pausesPart := func(rule group.Pause) bool { return !rule.Resumed && covers(t, rule.Topic, rule.Partition) }
-		if pauses.Has(partitionOf(t)) || slices.ContainsFunc(pauses, pausesPart) {
+		awaitsOffset := func(rule group.Pause) bool { return rule.AwaitsOffset && overlaps(t, rule) }
+		switch {
+		case len(p.result.Ended.Within([]group.Target{t})) > 0 || slices.ContainsFunc(rules, awaitsOffset):
 			kept = append(kept, t)
-		} else {
+		case p.cmd.PauseID != "":
+			phrase.Fprintf(p.invocation.Stdout, "No pause of %s has the id %s.\n", p.describe([]group.Target{t}), p.cmd.PauseID)
+		default:
 			phrase.Fprintf(p.invocation.Stdout, "Not paused: %s.\n", p.describe([]group.Target{t}))
 		}
 	}
 	p.cmd.Targets = kept
 }
 
-// partitionsToReassign returns the paused partitions that a resume covers, in the topics that have a subscriber.
+// partitionsToReassign returns the partitions whose last pause a resume ends, in the topics that have a subscriber.
 func (p *pauseChange) partitionsToReassign(ctx context.Context, d *group.Description) ([]group.Partition, error) {
 	partitions, err := subscribedPartitions(ctx, p.client.Kafka, d)
+	after := p.pausesAfter(d)
 	return slices.DeleteFunc(partitions, func(partition group.Partition) bool {
-		return !d.Control.Pauses.Has(partition) || p.leavesOut(partition)
+		return !d.Control.Pauses.Has(partition) || after.Has(partition) || p.leavesOut(partition)
 	}), err
 }
 
@@ -278,6 +342,9 @@ func (p *pauseChange) run(ctx context.Context) error {
 
 	// The command is now in force, however the wait ends.
 	p.result.Accepted = true
+	if action == group.PauseAction {
+		p.result.ID = p.cmd.NewPauseID()
+	}
 	defer p.printUndo()
 	if action == group.PauseAction {
 		defer func() { p.printStarts(state) }()
@@ -289,6 +356,8 @@ func (p *pauseChange) run(ctx context.Context) error {
 		awaitsOffsets := len(p.awaitingIn(state)) > 0 && time.Now().Before(offsetDeadline)
 		switch {
 		case p.isReplaced(state):
+			p.result.Others = state.Control.Entries.Within(p.cmd.Targets)
+			p.printPauses("These pauses are in force:", p.result.Others)
 			return fmt.Errorf("group %s: --until or a newer command has ended the %s before the members followed it",
 				phrase.Group(p.group), action)
 		case p.hasTakenEffect(state) && !awaitsOffsets:
@@ -370,10 +439,11 @@ func (p *pauseChange) finish(ctx context.Context, d *group.Description) error {
 
 // isReplaced reports whether a target is no longer in the state that the command has put it in.
 func (p *pauseChange) isReplaced(d *group.Description) bool {
-	shouldBePaused := p.cmd.Action == group.PauseAction
-	pauses := d.Control.Pauses.WithoutAwaiting()
+	isPause := p.cmd.Action == group.PauseAction
+	pauses, planned := d.Control.Pauses.WithoutAwaiting(), p.pausesAfter(p.planned)
 	for _, t := range p.cmd.Targets {
-		if pauses.Has(partitionOf(t)) != shouldBePaused {
+		isPaused := pauses.Has(partitionOf(t))
+		if isPaused != isPause && isPaused != planned.Has(partitionOf(t)) {
 			return true
 		}
 	}

@@ -30,11 +30,18 @@ func pausedWithoutOffset(d *group.Description, partitions []group.Partition) (pa
 // awaitingIn returns the topics and partitions that the resume covers, but that stay paused.
 func (p *pauseChange) awaitingIn(d *group.Description) (awaiting []uncommitted) {
 	for _, rule := range d.Control.Pauses {
-		if rule.AwaitsOffset && p.overlaps(rule) {
+		isCovered := slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool { return overlaps(t, rule) })
+		if rule.AwaitsOffset && isCovered {
 			awaiting = append(awaiting, pausedSince(group.Partition{Topic: rule.Topic, Index: rule.Partition}, rule.Since))
 		}
 	}
 	return awaiting
+}
+
+// overlaps reports whether a target and a rule have a partition in common. Either may be the wider one.
+func overlaps(t group.Target, rule group.Pause) bool {
+	ruleTarget := group.Target{Topic: rule.Topic, Partition: rule.Partition}
+	return covers(t, rule.Topic, rule.Partition) || covers(ruleTarget, t.Topic, t.Partition)
 }
 
 // staysUnassigned reports whether a partition can get no owner, because it awaits an offset or, in a framework that needs

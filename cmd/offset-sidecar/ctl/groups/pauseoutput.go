@@ -1,19 +1,22 @@
 package groups
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // printResult prints the result of a command that has taken effect.
 func (p *pauseChange) printResult(d *group.Description) {
 	out := p.invocation.Stdout
-	what := p.describe(p.cmd.Targets)
+	what := strings.TrimSuffix(p.describeScope(), ",")
 	switch {
 	case p.cmd.Action == group.PauseAction:
 		phrase.Fprintf(out, "Paused %s. Its lag will grow, which can trigger an autoscaler.\n", what)
@@ -22,6 +25,8 @@ func (p *pauseChange) printResult(d *group.Description) {
 		}
 	case len(p.awaitingIn(d)) > 0:
 		phrase.Fprintf(out, "Ended the pause of %s, except in %s.\n", what, listUncommitted(p.awaitingIn(d)))
+	case len(p.result.Others) > 0:
+		phrase.Fprintf(out, "Ended that pause of %s, where others stay in force.\n", what)
 	case len(d.Members) == 0 && p.keptOut:
 		phrase.Fprintf(out, "Resumed %s, but no member has rejoined. If the application is running, restart it.\n", what)
 	case len(d.Members) == 0:
@@ -49,42 +54,70 @@ func (p *pauseChange) timeoutError(d *group.Description) error {
 		seeCommand(p.invocation, "explain", p.group))
 }
 
-// printUndo prints the commands that bring back the earlier pauses.
+// printPauses prints pauses with their users and reasons under a heading, unless there are none.
+func (p *pauseChange) printPauses(heading string, pauses group.PauseEntries) {
+	if len(pauses) > 0 {
+		fmt.Fprintln(p.invocation.Stdout, heading)
+	}
+	for _, e := range pauses {
+		phrase.Fprintf(p.invocation.Stdout, "  the pause of %s\n", report.DescribePause(e))
+	}
+}
+
+// printUndo prints the command that ends only this pause, or those that restore what this resume has ended.
 func (p *pauseChange) printUndo() {
-	var commands []subcommand.Step
+	var steps []subcommand.Step
 	if p.cmd.Action == group.PauseAction {
-		commands = append(commands, subcommand.Step{Command: p.commandLine(group.ResumeAction, topicArgs(p.cmd.Targets...))})
+		// With --id, this may be only one part of a pause.
+		flags := []string{"--id", p.result.ID}
+		if p.cmd.PauseID != "" {
+			flags = append(flags, topicArgs(p.cmd.Targets...)...)
+		}
+		steps = append(steps, subcommand.Step{Command: p.commandLine(group.ResumeAction, flags)})
 	}
 
-	// A later rule overrides an earlier one. So once a rule has to be repeated, all that followed it have to be too.
-	if first := slices.IndexFunc(p.before, p.overlaps); first >= 0 {
-		for _, rule := range p.before[first:] {
-			commands = append(commands, subcommand.Step{Command: p.commandLineOf(rule)})
+	// A step fails once its time limit has passed, which must not keep a longer pause from being restored.
+	never := time.Unix(1<<40, 0)
+	longestFirst := func(a, b group.PauseEntry) int { return cmp.Or(b.Until, never).Compare(cmp.Or(a.Until, never)) }
+	for _, e := range slices.SortedStableFunc(slices.Values(p.result.Ended), longestFirst) {
+		// Without the topics that ACLs hide, the command would pause the whole group.
+		if len(e.Targets) > 0 {
+			steps = append(steps, subcommand.Step{Command: p.commandLine(group.PauseAction, pauseArgs(e))})
 		}
 	}
-	if len(commands) > 0 {
-		phrase.Fprintf(p.invocation.Stdout, "To undo: %s\n", p.invocation.AddUndo(commands...))
+	if len(steps) > 0 {
+		phrase.Fprintf(p.invocation.Stdout, "To undo: %s\n", p.invocation.AddUndo(steps...))
 	}
 }
 
-// overlaps reports whether the command and a rule have a partition in common. Either may be the wider one.
-func (p *pauseChange) overlaps(rule group.Pause) bool {
-	ruleTarget := group.Target{Topic: rule.Topic, Partition: rule.Partition}
-	return slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool {
-		return covers(t, rule.Topic, rule.Partition) || covers(ruleTarget, t.Topic, t.Partition)
-	})
+// pauseArgs returns the flags of 'groups pause' that make a pause again.
+func pauseArgs(e group.PauseEntry) []string {
+	args := append([]string{"--id", e.ID}, topicArgs(e.Targets...)...)
+	for i, arg := range topicArgs(e.Except...) {
+		if isName := i%2 == 0; isName {
+			arg = "--except"
+		}
+		args = append(args, arg)
+	}
+
+	if !e.Until.IsZero() {
+		args = append(args, "--until", e.Until.Format(time.RFC3339Nano))
+	}
+	if e.User != "" {
+		args = append(args, "--user", e.User)
+	}
+	if e.Reason != "" {
+		args = append(args, "--reason", e.Reason)
+	}
+	return args
 }
 
-// commandLineOf returns the command line that creates a rule.
-func (p *pauseChange) commandLineOf(rule group.Pause) phrase.Command {
-	flags := topicArgs(group.Target{Topic: rule.Topic, Partition: rule.Partition})
-	if rule.Resumed {
-		return p.commandLine(group.ResumeAction, flags)
+// describeScope names what the command applies to.
+func (p *pauseChange) describeScope() string {
+	if len(p.cmd.Except) == 0 {
+		return p.describe(p.cmd.Targets)
 	}
-	if !rule.Until.IsZero() {
-		flags = append(flags, "--until", rule.Until.Format(time.RFC3339))
-	}
-	return p.commandLine(group.PauseAction, flags)
+	return p.describe(p.cmd.Targets) + ", except " + report.PauseScope(group.PauseEntry{Targets: p.cmd.Except}) + ","
 }
 
 // until returns when the pause ends, for a message.

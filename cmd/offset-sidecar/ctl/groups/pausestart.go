@@ -323,7 +323,8 @@ func (p *pauseChange) printSeeks(
 // leavesOut reports whether the command does not apply to a partition.
 func (p *pauseChange) leavesOut(partition group.Partition) bool {
 	isCovered := anyCovers(p.cmd.Targets, partition.Topic, partition.Index)
-	return !isCovered || quirks.IsChangelog(p.assignor, p.group, partition.Topic)
+	isExcepted := anyCovers(p.cmd.Except, partition.Topic, partition.Index)
+	return !isCovered || isExcepted || quirks.IsChangelog(p.assignor, p.group, partition.Topic)
 }
 
 func listUncommitted(all []uncommitted) string {

@@ -153,6 +153,12 @@ type pauseResult struct {
 	Action group.Action `json:"action"`
 	// What is paused or resumed. A resume leaves out what is not paused, so the list is empty if it has nothing to do.
 	Targets []offsets.NamedPartition `json:"targets"`
+	// The id of the pause, once it is accepted.
+	ID string `json:"id,omitempty"`
+	// The pauses, or their parts, that a resume ends, each with its user and reason.
+	Ended group.PauseEntries `json:"ended"`
+	// The other pauses of those targets, which stay in force.
+	Others group.PauseEntries `json:"other_pauses"`
 	// When the pause ends by itself.
 	Until time.Time `json:"until,omitzero"`
 	// Whether the sidecars have accepted the command. It then stays in force, even if the members have not followed.

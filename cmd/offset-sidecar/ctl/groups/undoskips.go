@@ -25,7 +25,7 @@ func describeSkips(skips []timeline.Skip) (lines []string) {
 			skips = skips[1:]
 		}
 		lines = append(lines, fmt.Sprintf("%s, skipped at %s%s",
-			phrase.ShortList(places, " and "), phrase.TimeArg(first.At.Local()), first.Attribution()))
+			phrase.ShortList(places, " and "), phrase.TimeArg(first.At.Local()), phrase.Escape(first.Attribution())))
 	}
 	return lines
 }

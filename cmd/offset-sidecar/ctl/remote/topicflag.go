@@ -21,14 +21,17 @@ func TopicFlag(verb, defaultText string) cli.Flag {
 }
 
 // SelectedTopics returns the topics and partitions that TopicFlag names.
-func SelectedTopics(c *subcommand.Invocation) (selected []group.Target, err error) {
-	for _, text := range *c.Generic("topic").(*subcommand.Values) {
+func SelectedTopics(c *subcommand.Invocation) ([]group.Target, error) { return TopicsIn(c, "topic") }
+
+// TopicsIn is SelectedTopics for another flag of that kind.
+func TopicsIn(c *subcommand.Invocation, flag string) (selected []group.Target, err error) {
+	for _, text := range *c.Generic(flag).(*subcommand.Values) {
 		if err := phrase.CheckFilledIn(text); err != nil {
-			return nil, c.UsageError("--topic: " + err.Error())
+			return nil, c.UsageError("--" + flag + ": " + err.Error())
 		}
 		targets, err := parseTopic(text)
 		if err != nil {
-			return nil, c.UsageError(fmt.Sprintf("--topic %q %v", text, err))
+			return nil, c.UsageError(fmt.Sprintf("--%s %q %v", flag, text, err))
 		}
 		selected = append(selected, targets...)
 	}
