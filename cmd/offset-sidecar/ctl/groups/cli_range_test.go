@@ -1,8 +1,10 @@
 package groups_test
 
 import (
+	"context"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -223,4 +225,27 @@ func TestWrittenRangeOfABusyPartitionHasTheMinutesThatWereNotSearched(t *testing
 		args := "--written --topic t:0 --from 2h --to " + epoch.Add(time.Second).Format(time.RFC3339Nano)
 		(&liveGroup{t: t}).expectRange(args+" --bootstrap "+broker, exit.OK, "t-0:0-150501", "five minutes after the window")
 	})
+}
+
+func TestProcessedRangeUpToNowWaitsForTheCommitsOfAHealthyGroup(t *testing.T) {
+	t.Parallel()
+	for name, minutesLate := range map[string]time.Duration{"true timestamps": 0, "late timestamps": 2} {
+		memnet.Run(t, name, func(t *testing.T) {
+			g := startLiveGroup(t, kgo.AutoCommitInterval(5*time.Second))
+			producer := cmdtest.Client(t, g.upstream, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+			ctx, stop := context.WithCancel(t.Context())
+			var producing sync.WaitGroup
+			defer producing.Wait()
+			defer stop()
+			producing.Go(func() {
+				for ctx.Err() == nil {
+					producer.ProduceSync(ctx, &kgo.Record{Topic: "t", Timestamp: time.Now().Add(-minutesLate * time.Minute)})
+					time.Sleep(100 * time.Millisecond)
+				}
+			})
+
+			time.Sleep(22 * time.Second)
+			g.expect("range g --processed --topic t:0 --from 10s", exit.OK, "waiting for the group's next commit")
+		})
+	}
 }

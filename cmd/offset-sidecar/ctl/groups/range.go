@@ -34,8 +34,8 @@ func rangeCommand(p *subcommand.Program) *cli.Command {
 		"print a range file for 'backfill', with a group's backlog, or the records that were processed or written between two times",
 		groupsRange, flags, limitFlags(), sourceFlag, addressFlags())
 	cmd.Description = "If the range of any partition cannot be found, no file is printed.\n" +
-		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 the file may lack records " +
-		"that Kafka has deleted, or that the running group has not committed yet."
+		"Exit codes: 0 success, 1 failure, 2 invalid usage, " +
+		"3 the file may lack records that Kafka has deleted, or that the running group has not committed yet."
 	return cmd
 }
 

@@ -11,6 +11,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
+// commitWait is how long the command waits for a running group to commit the records of the window.
+const commitWait = 15 * time.Second
+
 const writtenHint = "--written selects records by their timestamps, and needs no history"
 
 // findProcessed implements --processed.
@@ -21,23 +24,32 @@ func (q *rangeQuery) findProcessed(ctx context.Context) (*rangeResult, error) {
 		}
 	}
 
+	began := time.Now()
+	firstEnds := map[group.Partition]int64{}
 	for {
+		// A consumer that uses assign() is no member.
 		isRecent := time.Since(q.To) < timeline.CommitDelay
-		result, err := q.readProcessed(ctx)
-		if err != nil || len(result.uncommitted) == 0 || !isRecent {
+		mayWait := time.Since(began) < commitWait
+		result, err := q.readProcessed(ctx, firstEnds)
+		if err != nil || len(result.uncommitted) == 0 {
 			return result, err
+		}
+		if awaitsMembers := result.hasMembers && mayWait; !awaitsMembers && !isRecent {
+			return result, nil
 		}
 
 		fmt.Fprintln(q.invocation.Stderr, "waiting for the group's next commit")
 		select {
 		case <-ctx.Done():
 			return nil, errors.New("interrupted")
-		case <-time.After(timeline.CommitDelay / 3):
+		case <-time.After(commitWait / 5):
 		}
 	}
 }
 
-func (q *rangeQuery) readProcessed(ctx context.Context) (*rangeResult, error) {
+// readProcessed makes one attempt. firstEnds keeps the first end of each log that was seen after the window.
+func (q *rangeQuery) readProcessed(ctx context.Context, firstEnds map[group.Partition]int64) (*rangeResult, error) {
+	hasEnded := !time.Now().Before(q.To)
 	h, err := q.readWindowHistory(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, writtenHint)
@@ -67,7 +79,15 @@ func (q *rangeQuery) readProcessed(ctx context.Context) (*rangeResult, error) {
 	}
 	spans := map[group.Partition]timeline.Span{}
 	err = q.eachLog(ctx, topics, result, func(log *timeline.Log) (timeline.Range, error) {
-		r, err := h.Processed(log)
+		end, isKnown := firstEnds[log.Partition]
+		if !isKnown {
+			end = log.End
+		}
+		if hasEnded {
+			firstEnds[log.Partition] = end
+		}
+
+		r, err := h.Processed(log, end)
 		if errors.Is(err, timeline.ErrUncovered) {
 			err = h.uncoveredError(q.source)
 		}

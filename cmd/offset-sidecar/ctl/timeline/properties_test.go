@@ -128,7 +128,7 @@ func (l *life) checkProcessed(wanted func(Range, batch) Span) (applied bool, vio
 		return false, ""
 	}
 	consumption, _ := ReadConsumption(h, w, l.kafkaCommits())
-	r, err := consumption.Processed(l.log(w))
+	r, err := consumption.Processed(l.log(w), l.logEnd())
 	if err != nil || consumption.IsBlank() {
 		return false, ""
 	}

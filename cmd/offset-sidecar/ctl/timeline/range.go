@@ -51,7 +51,9 @@ func Written(log *Log, w Window) Range {
 // Processed returns the range that the group may have processed in the window. It starts at the group's lowest offset
 // then. It has all that was written by the window's end, up to the group's furthest commit: a consumer that works in
 // parallel commits only up to its oldest unfinished record, so no earlier commit shows how far it had come.
-func (c *Consumption) Processed(log *Log) (Range, error) {
+//
+// laterEnd is an end that the log has had after the window. Records beyond it are newer, whatever their timestamps.
+func (c *Consumption) Processed(log *Log, laterEnd int64) (Range, error) {
 	seen := c.of(log.Partition)
 	isRecreated := seen.topicID != nil && log.TopicID != nil && !bytes.Equal(seen.topicID, log.TopicID)
 	if isRecreated || seen.highest > log.End {
@@ -66,6 +68,7 @@ func (c *Consumption) Processed(log *Log) (Range, error) {
 	}
 
 	r := c.writtenByEnd(log)
+	r.Stop = min(r.Stop, laterEnd)
 	switch {
 	case isUncovered:
 		r.Start = log.Start
