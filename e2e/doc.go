@@ -88,8 +88,9 @@
 // E2E_MAX_POLL_MS. The kafka-go driver has only this subcommand.
 //
 // "serve BOOTSTRAP TOPIC GROUP MODE" is an application on a framework, with that framework's default settings. It prints
-// "read MICROS P OFFSET" for each record, and takes 50 ms for one with the value backlog. It keeps its files in
-// E2E_STATE_DIR. rig.Frameworks lists these applications, and each describes its own modes.
+// "read MICROS P OFFSET" for each record, and takes 50 ms for one with the value backlog. Java and librdkafka
+// take 10 ms for one with the value quick. It keeps its files in E2E_STATE_DIR.
+// rig.Frameworks lists these applications, and each describes its own modes.
 //
 // "app BOOTSTRAP FROM TO GROUP KIND ID PARTITION..." (Java, librdkafka and franz-go) is the application of package twin.
 // It prints "read MICROS P OFFSET" for each record, writes "P OFFSET" to the topic TO, and commits each batch. Only the

@@ -3,12 +3,14 @@
 package frameworks
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -24,6 +26,7 @@ const faustsKafka = "3.7.2"
 type application struct {
 	*rig.LiveGroup
 	framework string
+	worker    rig.Worker
 	instances []*lab.Process
 }
 
@@ -39,6 +42,15 @@ func kafkaFor(t *testing.T, framework string) *lab.Kafka {
 // read, and the group has committed in every partition.
 func startApplication(t *testing.T, framework string, instances int, env ...string) *application {
 	t.Helper()
+	a := newApplication(t, framework)
+	a.worker.Env = env
+	a.instances = a.Start(t, slices.Repeat([]rig.Worker{a.worker}, instances)...)
+	return a
+}
+
+// newApplication is like startApplication, but starts no instance.
+func newApplication(t *testing.T, framework string) *application {
+	t.Helper()
 	k := kafkaFor(t, framework)
 	addr := rig.StartSidecar(t, k, "--cluster", groupName(t)).Addr()
 
@@ -51,10 +63,7 @@ func startApplication(t *testing.T, framework string, instances int, env ...stri
 	}
 
 	worker := rig.Frameworks(t)[framework]
-	worker.Env = env
-	a := &application{LiveGroup: rig.NewLiveGroup(t, k, addr, name), framework: framework}
-	a.instances = a.Start(t, slices.Repeat([]rig.Worker{worker}, instances)...)
-	return a
+	return &application{LiveGroup: rig.NewLiveGroup(t, k, addr, name), framework: framework, worker: worker}
 }
 
 // groupName returns a name for the test's group and topic.
@@ -72,6 +81,36 @@ func (a *application) startBacklog(t *testing.T, p, records int) (first, last in
 	a.Feeding.Unlock()
 	a.WaitRead(t, p, time.Time{}, first, first+5)
 	return first, last
+}
+
+// stopFlow stops the flow of records for the rest of the test.
+func (a *application) stopFlow(t *testing.T) {
+	a.Feeding.Lock()
+	t.Cleanup(a.Feeding.Unlock)
+}
+
+// startAfter adds slow records to partition 0, and puts the group at the end of its topic, as if it had processed them.
+// No instance may be running.
+func (a *application) startAfter(t *testing.T, records int) {
+	t.Helper()
+	a.Append(t, 0, records, "backlog")
+	a.Run(t, "seek", "--topic", a.Name, "--to", "latest")
+}
+
+// firstRead waits for the first offset that the application reads in a partition since a time.
+func (a *application) firstRead(t *testing.T, p int, since time.Time) int64 {
+	t.Helper()
+	wait.For(t, "the application reads a record", func() bool { return len(a.Reads(p, since)) > 0 })
+	return a.Reads(p, since)[0].Offset
+}
+
+// describe returns the output of 'groups describe'.
+func (a *application) describe(t *testing.T) (r report.Report) {
+	t.Helper()
+	out, err := rig.TryCLI(t, "groups", "describe", a.Name, "--bootstrap", a.Addr, "-o", "json")
+	rig.Check(t, err)
+	rig.Check(t, json.Unmarshal([]byte(out), &r))
+	return r
 }
 
 // hasRead reports whether the application has read an offset since a time.

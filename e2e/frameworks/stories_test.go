@@ -56,8 +56,7 @@ func TestPekkoReplaysAllOfALongRewindThroughARebalance(t *testing.T) {
 	rig.UseDefaults(t)
 	const records = 2200 // 110 s for each partition
 	a := startApplication(t, "pekko", 2)
-	a.Feeding.Lock()
-	t.Cleanup(a.Feeding.Unlock)
+	a.stopFlow(t)
 
 	// The old positions are near the end of the backlog, and are still advancing when the seek comes.
 	first := a.WaitCommitted(t)

@@ -41,6 +41,7 @@ var rows = map[string]row{
 	"faust":         {heading: "Faust 0.15", framework: "faust"},
 	"faust-table":   {heading: "Faust 0.15, with a table", framework: "faust-table"},
 	"quix":          {heading: "Quix Streams 3.28, with state", framework: "quix"},
+	"arroyo":        {heading: "Arroyo 2.52", framework: "arroyo"},
 	"goka":          {heading: "Goka", framework: "goka"},
 	"nest-events":   {heading: "NestJS 12, events", framework: "nest-events"},
 	"nest-requests": {heading: "NestJS 12, request-reply", framework: "nest-requests"},

@@ -31,6 +31,8 @@ func main() {
 		err = consume(bootstrap, topic, rest[0], rest[1])
 	case "work":
 		err = work(bootstrap, topic, rest[0], rest[1], rest[2] == "auto")
+	case "serve":
+		err = serve(bootstrap, topic, rest[0], rest[1])
 	case "app":
 		a := application{
 			bootstrap: bootstrap, source: topic, target: rest[0], group: rest[1], kind: rest[2], id: rest[3], partitions: rest[4:],
