@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -163,7 +164,8 @@ func TestTimedPauseAndLiveImport(t *testing.T) {
 }
 
 // A group at the end of its topic replays five records, and commits its old offset once. That looks like a stale
-// commit, but must be stored eventually. A seek to the end succeeds without a commit.
+// commit, so it is shown at once, but stored only with the next record's.
+// A seek to the end succeeds without a commit.
 func TestLiveSeekInIdleTopic(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedLiveKafka(t)
@@ -181,10 +183,13 @@ func TestLiveSeekInIdleTopic(t *testing.T) {
 		ends, began := g.WaitCommitted(t), time.Now()
 		rig.CheckContains(t, g.Run(t, "seek", g.SeekFlags(1, -5)...), "1 of 1 partition followed")
 		g.CheckReplayed(t, 1, began, ends[1]-5)
-		done := time.Now()
+		probed{t, k, s, g.Name}.awaitReport(func(r *report.Report) bool { return r.Offsets[1].Offset == ends[1] })
 		g.Run(t, "seek", g.SeekFlags(2, "latest")...)
-		g.Monitors[0].WaitWithin(t, 1, done, ends[1], ends[1])
-		g.Monitors[1].WaitWithin(t, 1, time.Now(), ends[1], ends[1])
+
+		end := g.Append(t, 1, 1, "record") + 1
+		for _, m := range g.Monitors {
+			m.WaitWithin(t, 1, time.Now(), end, end)
+		}
 	})
 }
 
