@@ -69,6 +69,8 @@ func TestEveryRequestForTheOffsetsTopicRequiresAPermission(t *testing.T) {
 
 func TestCommandsRequirePermissions(t *testing.T) {
 	targets := []group.Target{{Topic: "t"}}
+	seekWithScope := command.ControlRequest("g", nil, false)
+	seekWithScope.Resources[0].Configs[0].Value = new(`{"action":"seek","scope":[{"topic":"t"}]}`)
 	control := func(action group.Action) kmsg.Request {
 		return command.ControlRequest("g", &group.Command{Action: action, Targets: targets}, false)
 	}
@@ -91,6 +93,7 @@ func TestCommandsRequirePermissions(t *testing.T) {
 		{control(group.PauseAction), []Permission{readGroup}},
 		{control(group.ResumeAction), []Permission{readGroup}},
 		{command.ControlRequest("g", &pauseWithStart, false), []Permission{readGroup, onTopic(read, "t")}},
+		{seekWithScope, []Permission{readGroup, onTopic(read, "t")}},
 		{control(group.SeekAction), []Permission{readGroup, onTopic(read, "t")}},
 	} {
 		name, _ := json.Marshal(c.req)

@@ -200,8 +200,7 @@ func commandNeeds(config kmsg.IncrementalAlterConfigsRequestResourceConfig) (op 
 		return read, nil
 	}
 
-	var cmd *group.Command
-	err := json.Unmarshal([]byte(*config.Value), &cmd)
+	cmd, err := command.DecodeControl(*config.Value)
 	switch {
 	case err != nil:
 		return read, nil
