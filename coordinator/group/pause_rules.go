@@ -158,7 +158,7 @@ func (c *Control) PauseEntries(events []Event) (entries PauseEntries) {
 
 		// Several pauses may have become one rule, so none of their ids may end it.
 		target := Target{Topic: rule.Topic, Partition: rule.Partition}
-		id := strconv.FormatInt(max(0, rule.Since.UnixMilli()), 36)
+		id := substituteID(rule.Since)
 		e := PauseEntry{ID: id, Since: rule.Since, Author: authorOf(rule, events), Until: rule.Until, Targets: []Target{target}}
 		for _, later := range rules[i+1:] {
 			if rule.covers(later.target()) && (later.Resumed || outlasts(rule.Until, later.Until)) {
@@ -174,6 +174,11 @@ func (c *Control) PauseEntries(events []Event) (entries PauseEntries) {
 	}
 	return entries
 }
+
+func substituteID(since time.Time) string { return strconv.FormatInt(max(0, since.UnixMilli()), 36) }
+
+// HasLostID reports whether the entry was made from a rule, and so does not have the id of its command.
+func (e PauseEntry) HasLostID() bool { return e.ID == substituteID(e.Since) }
 
 // isContinuedBy reports whether the entries for two rules are parts of one pause.
 func (e PauseEntry) isContinuedBy(next PauseEntry) bool {

@@ -250,6 +250,10 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 	}
 	if len(p.cmd.Targets) == 0 {
 		p.printPauses("These pauses stay in force:", p.result.Others)
+		if p.cmd.PauseID != "" && slices.ContainsFunc(p.result.Others, group.PauseEntry.HasLostID) {
+			return false, exit.PartialError(errors.New("the group is still paused, by a pause whose id was lost in a " +
+				"rollback or a recovery; if that is yours, resume it with the id above"))
+		}
 		return false, nil
 	}
 
