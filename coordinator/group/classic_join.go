@@ -270,7 +270,7 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 		return
 	}
 
-	s.controls[c.group.id].noteNewMember(s, id)
+	c.noteNewMember(s, id)
 	if old := c.findPredecessor(s, j); old != nil {
 		if s.replaceRestarted(c, old, m, j.call) {
 			return

@@ -152,7 +152,7 @@ func (g *consumerGroup) updateMember(
 	}
 
 	if m == nil || m.id != p.id {
-		s.controls[g.group.id].noteNewMember(s, p.id)
+		g.noteNewMember(s, p.id)
 	}
 
 	switch {

@@ -94,6 +94,7 @@ type machineBase struct {
 	rebalance *Rebalance // in progress, or nil
 
 	reassignedAt time.Time   // when the last rebalance ended after which a consumer may have fetched records again
+	evicted      []string    // the client ids of members that may come back; see seek_newcomers.go
 	departures   []Departure // see State.TakeDepartures
 }
 

@@ -61,11 +61,15 @@ func (p *connectionHistory) recordRequest(s *State) {
 	p.connections = append(p.connections, connectionUse{c.Session, s.now})
 }
 
-// hasDisconnected reports whether a member used the same sidecar as the current request, and its client has closed
-// every connection that it used within the given time of its last request. Older connections are ignored, because the
-// sidecar may have closed them, which is not reported.
+// hasDisconnected is hasClosedAll for a member that used the same sidecar as the current request.
 func (s *State) hasDisconnected(p *connectionHistory, within time.Duration) bool {
-	if len(p.connections) == 0 || p.sender.via != s.in.Client.Via {
+	return p.sender.via == s.in.Client.Via && s.hasClosedAll(p, within)
+}
+
+// hasClosedAll reports whether a member's client has closed every connection that it used within the given time of its
+// last request. Older connections are ignored, because the sidecar may have closed them, which is not reported.
+func (s *State) hasClosedAll(p *connectionHistory, within time.Duration) bool {
+	if len(p.connections) == 0 {
 		return false
 	}
 	last := p.connections[len(p.connections)-1].at

@@ -153,8 +153,8 @@ func (c *control) isReplaying(s *State, seek *Seek) bool {
 	return seek.reader.hasReplayed && !s.now.Before(c.ReplayCountsAt)
 }
 
-// checkDeferredCommits drops the deferred commits of members that have left, whose replay may have been cut short. It
-// stores those that have become true, because most clients never repeat a commit.
+// checkDeferredCommits drops the deferred commits whose replay may have been cut short, by a pause or because their
+// member has left. It stores those that have become true, because most clients never repeat a commit.
 func (c *control) checkDeferredCommits(s *State) {
 	if !slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.hasDeferred() }) {
 		return
@@ -168,7 +168,7 @@ func (c *control) checkDeferredCommits(s *State) {
 	for i := range c.Seeks {
 		switch seek := &c.Seeks[i]; {
 		case !seek.hasDeferred():
-		case !isMember[seek.Reader]:
+		case !isMember[seek.Reader] || c.Pauses.Has(seek.partition()):
 			seek.dropDeferred()
 			c.markChanged(s)
 		case c.isReplaying(s, seek) || seek.isObsolete(s.now):

@@ -9,9 +9,9 @@ import (
 )
 
 // A process that has started after a seek has no old position, so its commits are true. A new member id does not show
-// that: an evicted client rejoins, and commits its old batch. But it rejoins on its old connection, or just after it has
-// been told that the group does not know it. The other new members are newcomers. A failover forgets them, which only
-// makes the guard more cautious.
+// that: an evicted client rejoins, and commits its old batch. So a new member is a newcomer only if its connection is new,
+// and no client that the group has lost may be coming back. A failover forgets the newcomers, which only makes the guard
+// more cautious.
 
 const (
 	// maxFirstJoinOrdinal is the most requests that a new connection has carried by the join that adds its member. An
@@ -19,16 +19,32 @@ const (
 	maxFirstJoinOrdinal = 4
 	// rejoinTime is how long a client may wait before it rejoins on a new connection.
 	rejoinTime = time.Minute
+	// maxEvicted limits the evicted members that a group remembers.
+	maxEvicted = 64
 )
 
-// noteNewMember records whether the member that the current request adds is a newcomer. c may be nil.
-func (c *control) noteNewMember(s *State, id string) {
+// noteEviction remembers a member whose session has expired, unless its process has closed its connections. librdkafka
+// notices that by itself, and rejoins without being told.
+func (b *machineBase) noteEviction(s *State, who *identity, history *connectionHistory) {
+	if len(b.evicted) < maxEvicted && !s.hasClosedAll(history, rejoinTime) {
+		b.evicted = append(b.evicted, who.clientID)
+	}
+}
+
+// noteNewMember records whether the member that the current request adds is a newcomer.
+func (b *machineBase) noteNewMember(s *State, id string) {
+	// Each evicted member can come back only once.
+	evicted := slices.Index(b.evicted, s.in.Client.ID)
+	if evicted >= 0 {
+		b.evicted = slices.Delete(b.evicted, evicted, evicted+1)
+	}
+
+	c := s.controls[b.group.id]
 	if c == nil || len(c.Seeks) == 0 {
 		return
 	}
-
 	hasNewConnection := s.in.Client.Ordinal <= maxFirstJoinOrdinal
-	mayBeEvicted := s.now.Sub(c.rejectedMemberAt) < rejoinTime
+	mayBeEvicted := evicted >= 0 || s.now.Sub(c.rejectedMemberAt) < rejoinTime
 	if hasNewConnection && !mayBeEvicted && !c.mayHaveOlderID(s, id) {
 		c.newcomers[id] = true
 	} else {

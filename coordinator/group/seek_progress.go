@@ -258,11 +258,13 @@ func (seek *Seek) hasDeferred() bool { return seek.Deferred != 0 }
 // isRewind reports whether the seek may be meant to have records read again. A consumer is usually somewhat beyond its
 // stored offset, and can be anywhere if it has none.
 func (seek *Seek) isRewind() bool {
-	return !seek.OnlyForward && (seek.Offset <= seek.From || seek.From < 0 || seek.Interrupts)
+	return seek.Interrupts || !seek.OnlyForward && (seek.Offset <= seek.From || seek.From < 0)
 }
 
 // movesNothingBack reports whether the consumer may have been at the target already.
-func (seek *Seek) movesNothingBack() bool { return !seek.isRewind() || seek.Offset == seek.From }
+func (seek *Seek) movesNothingBack() bool {
+	return seek.OnlyForward || !seek.Interrupts && seek.From >= 0 && seek.Offset >= seek.From
+}
 
 // age returns how long ago the seek was last requested, written or fetched.
 func (seek *Seek) age(now time.Time) time.Duration { return now.Sub(time.UnixMilli(seek.Since)) }

@@ -94,7 +94,7 @@ func (j *judge) verdictOf(seek *Seek) Verdict {
 		return j.verdictFromTarget(seek)
 	case seek.Phase == Fetched:
 		return MayWaitThere
-	case seek.Offset >= seek.From || j.replayed[p]:
+	case seek.movesNothingBack() || seek.From < 0 || j.replayed[p]:
 		return HasCommitted
 	}
 	return MayBeStale

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -102,6 +103,9 @@ func (plan *Plan) newSeek(ctx context.Context, id string, targets []group.Target
 	if err := s.leaveOutChangelogs(); err != nil {
 		return nil, err
 	}
+	if err := s.checkForward(); err != nil {
+		return nil, err
+	}
 	s.Committed, err = s.client.Kafka.CommittedOffsets(ctx, id)
 	if err != nil {
 		return nil, err
@@ -136,6 +140,22 @@ func (s *Seek) leaveOutChangelogs() error {
 	s.Command.Targets = inputs
 	slices.Sort(s.Changelogs)
 	s.Changelogs = slices.Compact(s.Changelogs)
+	return nil
+}
+
+// checkForward refuses a skip that counts from a stored offset, if the consumer's deferred commit is already past it.
+func (s *Seek) checkForward() error {
+	deferred := map[group.Partition]int64{}
+	for _, earlier := range s.State.Control.Seeks {
+		deferred[group.Partition{Topic: earlier.Topic, Index: earlier.Partition}] = earlier.Deferred
+	}
+
+	for _, t := range s.Command.Targets {
+		if at := deferred[group.Partition{Topic: t.Topic, Index: t.Partition}]; t.OnlyForward && at > t.Offset {
+			return fmt.Errorf("since a rewind, %s is committed at %d, which is not stored yet. "+
+				"So this would move it back to %d; give --to an offset instead", phrase.Partition(t.Topic, t.Partition), at, t.Offset)
+		}
+	}
 	return nil
 }
 
