@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -43,16 +44,39 @@ var (
 	rewind, skip, undo = (*operator).rewind, (*operator).skip, (*operator).undo
 	stop, look, peek   = (*operator).pause, (*operator).look, (*operator).lookWithTool
 	askForRange        = (*operator).askForRange
-
-	// A seed draws its actions from one of these lists. A fault that needs the same action twice is rare in an even mix.
-	repertoires = [][]action{
-		{rewind}, {rewind}, {rewind, rewind, look, peek}, {skip}, {stop}, {rewind, undo}, {skip, askForRange},
-		{rewind, rewind, skip, skip, undo, stop, stop, look, peek, askForRange},
-	}
 )
 
+// theme is what a seed is mostly about. In an even mix, a fault that needs three things to meet is too rare.
+type theme struct {
+	actions []action
+	// favours selects the kinds from which half of the seeds draw their application. It may be nil.
+	favours func(kind) bool
+	// isWatched is set if a monitor notes the offsets all the time, for undos at the end.
+	isWatched bool
+}
+
+var themes = []theme{
+	{actions: []action{rewind}, favours: func(k kind) bool { return !k.rebalancesInPoll }},
+	{actions: []action{rewind}, favours: func(k kind) bool { return k.isJob || k.work == inQueue }},
+	{actions: []action{rewind, peek}, favours: func(k kind) bool { return k.fetchesAhead }, isWatched: true},
+	{actions: []action{skip}, favours: func(k kind) bool { return k.keepsOwnOffsets }},
+	{actions: []action{skip, askForRange}, favours: func(k kind) bool { return k.work == inPool }},
+	{actions: []action{rewind, rewind, undo}, isWatched: true},
+	{actions: []action{stop}},
+	{actions: []action{rewind, rewind, skip, skip, undo, stop, stop, look, peek, askForRange}},
+}
+
+func (t theme) drawKind(random *rand.Rand) kind {
+	candidates := slices.Clone(kinds)
+	if t.favours != nil && random.IntN(2) == 0 {
+		candidates = slices.DeleteFunc(candidates, func(k kind) bool { return !t.favours(k) })
+	}
+	return oneOf(random, candidates...)
+}
+
 func playIncident(w *world) {
-	app := drawApplication(w, "billing", drawTopic(w, "orders"), oneOf(w.random, kinds...), "app")
+	theme := oneOf(w.random, themes...)
+	app := drawApplication(w, "billing", drawTopic(w, "orders"), theme.drawKind(w.random), "app")
 	otherTopic := app.topic
 	if w.random.IntN(2) == 0 {
 		otherTopic = w.startTopic(&topic{name: "views", traffic: []traffic{busy}, interval: 5 * produceInterval}, 0)
@@ -62,24 +86,31 @@ func playIncident(w *world) {
 	w.writeKafkaHistory(app, oneOf(w.random, 0, 30*time.Second, -30*time.Second), oneOf(w.random, 1, 1, 4))
 
 	bystander.startReplica(w.Pods[0])
+	app.isHurrying.Store(w.random.IntN(2) == 0) // it has then caught up before it gets slow
 	for i := range oneOf(w.random, 1, 1, 2, 3) {
 		app.startReplica(w.Pods[i%len(w.Pods)])
 	}
-	operators := []*operator{w.newOperator("ann", app), w.newOperator("cron", app)}
 	time.Sleep(20*time.Second + upTo(w.random, 90*time.Second))
-
 	if w.random.IntN(5) == 0 {
 		w.letHistoryAge()
 	}
+	app.isHurrying.Store(false)
 
-	actions := oneOf(w.random, repertoires...)
+	operators := []*operator{w.newOperator("ann", app), w.newOperator("cron", app)}
+	monitor := w.newOperator("the monitor", app)
+	stopWatching := func() {}
+	if theme.isWatched {
+		stopWatching = goUntilStopped(monitor.watch)
+		defer stopWatching()
+	}
+
 	var working sync.WaitGroup
 	defer working.Wait()
 	for _, o := range operators[:oneOf(w.random, 1, 2, 2)] {
 		working.Go(func() {
 			for range 1 + o.random.IntN(4) {
 				time.Sleep(upTo(o.random, time.Minute))
-				oneOf(o.random, actions...)(o)
+				oneOf(o.random, theme.actions...)(o)
 			}
 		})
 	}
@@ -89,16 +120,17 @@ func playIncident(w *world) {
 	}
 	working.Wait()
 
+	w.sleepUpTo(oneOf(w.random, 10*time.Second, 2*time.Minute, 3*time.Minute))
+	stopWatching()
 	endIncident(w, operators[0])
+	monitor.planUndos()
 	app.checkPauses()
 	bystander.checkUndisturbed(w.hasNamesake(bystander))
 }
 
 // endIncident ends all pauses, lets the applications catch up, and checks what they have processed.
 func endIncident(w *world, o *operator) {
-	w.sleepUpTo(oneOf(w.random, 10*time.Second, time.Minute, 3*time.Minute))
 	o.look()
-	o.askForRange()
 	if w.random.IntN(4) > 0 {
 		w.play(restart)
 	}
@@ -110,6 +142,9 @@ func endIncident(w *world, o *operator) {
 	}
 	for _, app := range w.apps {
 		app.checkProcessed()
+	}
+	for range 3 {
+		o.askForRange()
 	}
 }
 
@@ -125,7 +160,7 @@ func drawApplication(w *world, group string, t *topic, k kind, clientID string) 
 	return w.addApplication(&application{
 		kind: k, group: group, topic: t, clientID: clientID, protocol: oneOf(w.random, protocols...),
 		startsLatest: w.random.IntN(5) == 0,
-		cost:         oneOf(w.random, 10*time.Millisecond, 100*time.Millisecond, 300*time.Millisecond, 500*time.Millisecond),
+		cost:         oneOf(w.random, 10*time.Millisecond, 100*time.Millisecond, 300*time.Millisecond, 700*time.Millisecond),
 	}, 0)
 }
 

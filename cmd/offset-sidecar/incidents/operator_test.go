@@ -17,12 +17,13 @@ import (
 
 // operator is a person or a script that runs commands for one group.
 type operator struct {
-	name    string
-	app     *application
-	w       *world
-	random  *rand.Rand
-	dir     string
-	reasons int
+	name      string
+	app       *application
+	w         *world
+	random    *rand.Rand
+	dir       string
+	reasons   int
+	sightings []*sighting // of watch
 }
 
 func (w *world) newOperator(name string, app *application) *operator {
@@ -178,7 +179,6 @@ func (o *operator) describe() *sighting {
 	if o.app.commandsDuring(around) > 0 || !o.w.wasCalm(around) {
 		return nil
 	}
-	o.w.tell("%s: sees the offsets %v", o.name, seen.offsets)
 	return seen
 }
 
@@ -206,12 +206,26 @@ func (o *operator) undo() {
 		return
 	}
 
-	r := o.moveOffsets("groups", "undo", o.app.group, "--to", unixTime(seen.at), "--live", "--execute")
-	for _, row := range r.Offsets {
-		stood, isKnown := seen.offsets[row.Partition]
-		if isKnown && row.To != row.From && row.To > max(stood, o.app.topic.start(row.Partition)) {
-			o.w.fail(ruleRestored, "partition %d stood at %d, but the undo has chosen %d", row.Partition, stood, row.To)
+	o.app.checkRestored(seen, o.moveOffsets("groups", "undo", o.app.group, "--to", unixTime(seen.at), "--live", "--execute"))
+}
+
+// watch looks at the group again and again, but remembers it only shortly after a command.
+func (o *operator) watch(ctx context.Context) {
+	for pause(ctx, 5*time.Second+upTo(o.random, 10*time.Second)) {
+		seen := o.describe()
+		if seen != nil && o.app.commandsDuring(period{from: seen.at.Add(-time.Minute)}) > 0 {
+			o.sightings = append(o.sightings, seen)
 		}
+	}
+}
+
+// planUndos asks what an undo would restore for the times that watch has remembered.
+func (o *operator) planUndos() {
+	if len(o.sightings) > 0 {
+		o.w.letHistoryAge()
+	}
+	for _, seen := range o.sightings {
+		o.app.checkRestored(seen, o.run("groups", "undo", o.app.group, "--to", unixTime(seen.at), "--live", "--output", "json"))
 	}
 }
 

@@ -370,3 +370,13 @@ func (a *application) checkReverted(seek, undo *result) {
 		}
 	}
 }
+
+// checkRestored checks the rows of an undo against what an operator has seen at its time.
+func (a *application) checkRestored(seen *sighting, undo *result) {
+	for _, row := range undo.Offsets {
+		if stood, isKnown := seen.offsets[row.Partition]; isKnown && row.To > max(stood, a.topic.start(row.Partition)) {
+			a.w.fail(ruleRestored, "partition %d stood at %d at %s, but the undo has chosen %d",
+				row.Partition, stood, a.w.clock(seen.at), row.To)
+		}
+	}
+}
