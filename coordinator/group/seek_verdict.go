@@ -11,7 +11,7 @@ const (
 	Undecided Verdict = iota // the partition has yet to be revoked or read
 
 	HasCommitted // its consumer began at the target, and has committed
-	ReadsOn      // it began there and has asked for later records, without a commit so far
+	ReadsOn      // after a rewind, it began there and has asked for later records, without a commit so far
 	IsQueued     // it began there, and has committed in another partition of the seek, which it may finish first
 	WaitsThere   // it began there and has done nothing else, as it should if there is nothing to read
 	MayWaitThere // the same, but no sidecar has seen where it began
@@ -108,7 +108,8 @@ func (j *judge) verdictFromTarget(seek *Seek) Verdict {
 		return HasCommitted
 	case j.working[owner]:
 		return IsQueued
-	case seek.ReadsOn && !slices.Contains(j.stalled, owner):
+	case seek.ReadsOn && seek.isRewind() && !slices.Contains(j.stalled, owner):
+		// Arroyo commits nothing during a replay. After a skip, only a hung application lets its client read on silently.
 		return ReadsOn
 	}
 	return WaitsThere

@@ -31,6 +31,9 @@ func TestVerdictOfASeek(t *testing.T) {
 		"only asked":         {state: rewind(Fetched, AtTarget), want: WaitsThere},
 		"reads on":           {state: rewind(Fetched, AtTarget, readsOn), want: ReadsOn},
 		"hangs and reads on": {state: rewind(Fetched, AtTarget, readsOn), stalled: []string{"m"}, want: WaitsThere},
+		"reads on after a skip": {
+			state: rewind(Fetched, AtTarget, readsOn, func(seek *Seek, _ *Description) { seek.Offset = 101 }), want: WaitsThere,
+		},
 		"queued":             {state: rewind(Fetched, AtTarget, commitsBeside("ours")), want: IsQueued},
 		"beside an old seek": {state: rewind(Fetched, AtTarget, commitsBeside("older")), want: WaitsThere},
 		"committed":          {state: rewind(Committed, AtTarget), want: HasCommitted},

@@ -97,6 +97,10 @@ func (s *liveSeek) printResult(rows []offsetRow) {
 		phrase.Fprintf(out, "Reading is queued in %s, because a consumer may finish one before it starts the next.\n",
 			phrase.Quantity(queued, "partition"))
 	}
+	if slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.verdict == group.ReadsOn }) {
+		phrase.Fprintf(out, "Some clients commit nothing during a replay. Others read ahead while the application hangs, "+
+			"so check its output, and restart it if it does.\n")
+	}
 	if count[rowPaused] > 0 {
 		phrase.Fprintf(out, "Paused partitions stay paused until 'offset-sidecar groups resume'.\n")
 	}
