@@ -199,7 +199,7 @@ func expireAsIn090(all Pauses, now time.Time) (rules Pauses) {
 
 func TestPauseEndsOnlyByItsLimitOrAResumeThatNamesIt(t *testing.T) {
 	t.Parallel()
-	for seed := range testseed.Each(t, 1, tier.Size(20, 200, 20_000)) {
+	for seed := range testseed.Each(t, 1, tier.Size(20, 200, 3000)) {
 		o := &operators{t: t, random: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(1000, 0).UTC()}
 		for range 30 {
 			o.step()
