@@ -29,7 +29,7 @@ const ControlConfig = "offset-sidecar.control"
 // from the upstream cluster, to which older versions forward the request.
 func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.IncrementalAlterConfigsRequest {
 	value, _ := json.Marshal(cmd)
-	if cmd != nil && !validateOnly && (cmd.Action == group.PauseAction || cmd.Action == group.ResumeAction) {
+	if cmd != nil && !validateOnly && !cmd.MayOverwrite && (cmd.Action == group.PauseAction || cmd.Action == group.ResumeAction) {
 		scoped := scopedCommand{Command: *cmd, Scope: cmd.Targets}
 		scoped.Targets = nil
 		value, _ = json.Marshal(scoped)

@@ -85,6 +85,8 @@ type Command struct {
 	// Starts has the offsets that a pause stores in those of its partitions that are consumed, but have none.
 	Starts []Target `json:"starts,omitempty"`
 
+	// MayOverwrite is set by the sender if a pause or resume is safe where pauses overwrite each other, as in 0.9.0.
+	MayOverwrite bool `json:"-"`
 	// NeedsPlainRecord is set by the sidecar while one that could take over cannot read a compressed record.
 	NeedsPlainRecord bool `json:"-"`
 }

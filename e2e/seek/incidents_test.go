@@ -50,8 +50,14 @@ func TestOverlappingPausesAcrossVersions(t *testing.T) {
 	runOld("pause", g.Topic(3), "--until", "10s", "--execute")
 	g.Run(t, "pause", "--until", "15s")
 	restart(func(cmd *exec.Cmd) { cmd.Path = old })
-	g.Refused(t, "could end other people's pauses", "resume")
+	g.Refused(t, "could end other people's pauses", "resume", "--id", "script")
+	g.Refused(t, "could end other people's pauses", "pause", "--until", "1s")
 	wait.For(t, "the timed pauses end", func() bool { return !strings.Contains(runOld("describe"), "all topics") })
+	checkOnlyAnnsPauseIsLeft()
+
+	// A command that means the same in both versions works during an upgrade.
+	rig.CheckContains(t, g.Run(t, "pause", g.Topic(0)), "To undo: offset-sidecar groups resume --topic")
+	g.Run(t, "resume", g.Topic(0))
 	checkOnlyAnnsPauseIsLeft()
 
 	restart(nil)

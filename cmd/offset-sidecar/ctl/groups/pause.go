@@ -177,7 +177,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		}
 	}
 	if err == nil && !d.KeepsPausesApart {
-		err = errPausesOverwrite
+		err = p.fitToOverwritingSidecar(d)
 	}
 	if err != nil {
 		return false, fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
@@ -214,6 +214,18 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		p.printPlannedStarts(d)
 	}
 	return true, nil
+}
+
+// fitToOverwritingSidecar lets a command through to 0.9.0 if it means the same there, so that a group can be paused
+// during an upgrade.
+func (p *pauseChange) fitToOverwritingSidecar(d *group.Description) error {
+	d.Control.Entries = d.Control.PauseEntries(nil)
+	mayShortenOthers := !p.cmd.Until.IsZero() && len(d.Control.Entries) > 0
+	if p.cmd.PauseID != "" || len(p.cmd.Except) > 0 || mayShortenOthers {
+		return errPausesOverwrite
+	}
+	p.cmd.MayOverwrite = true
+	return nil
 }
 
 // checkTargets returns an error if a topic or partition does not exist, and warns of a pause that affects no member.
@@ -346,7 +358,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 
 	// The command is now in force, however the wait ends.
 	p.result.Accepted = true
-	if action == group.PauseAction {
+	if action == group.PauseAction && !p.cmd.MayOverwrite {
 		p.result.ID = p.cmd.NewPauseID()
 	}
 	defer p.printUndo()

@@ -67,7 +67,11 @@ func (p *pauseChange) printPauses(heading string, pauses group.PauseEntries) {
 // printUndo prints the command that ends only this pause, or those that restore what this resume has ended.
 func (p *pauseChange) printUndo() {
 	var steps []subcommand.Step
-	if p.cmd.Action == group.PauseAction {
+	switch {
+	case p.cmd.Action != group.PauseAction:
+	case p.cmd.MayOverwrite && len(p.result.Others) == 0:
+		steps = append(steps, subcommand.Step{Command: p.commandLine(group.ResumeAction, topicArgs(p.cmd.Targets...))})
+	case !p.cmd.MayOverwrite:
 		// With --id, this may be only one part of a pause.
 		flags := []string{"--id", p.result.ID}
 		if p.cmd.PauseID != "" {
