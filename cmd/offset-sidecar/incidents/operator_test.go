@@ -1,6 +1,7 @@
 package incidents
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -49,6 +50,7 @@ type offsetRow struct {
 	State     string `json:"state"`
 
 	Offset int64  `json:"offset"`
+	Stored *int64 `json:"stored_offset"`
 	End    *int64 `json:"end"`
 	Lag    *int64 `json:"lag"`
 }
@@ -166,8 +168,9 @@ func (o *operator) describe() *sighting {
 			return nil
 		}
 		for _, row := range r.Offsets {
-			if earlier, isKnown := seen.offsets[row.Partition]; !isKnown || row.Offset > earlier {
-				seen.offsets[row.Partition] = row.Offset
+			stored := *cmp.Or(row.Stored, &row.Offset)
+			if earlier, isKnown := seen.offsets[row.Partition]; !isKnown || stored > earlier {
+				seen.offsets[row.Partition] = stored
 			}
 			if row.Lag != nil && row.End != nil {
 				o.app.checkLag(row.Partition, max(*row.End-*row.Lag, row.Offset), r.from)
