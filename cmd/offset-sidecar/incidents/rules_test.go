@@ -328,9 +328,7 @@ func (a *application) checkWorked(file rangefile.File, window period, r *result)
 				if !isInWindow || done.offset < start || has(file, p, done.offset) {
 					continue
 				}
-				// Kafka stores a stale commit, which then covers records before they are processed.
-				mayBeEarly := a.repeatsOldOffsets() && a.w.wasHandedOverAfter(a.w.started)
-				if l.wasCommitted(done, r.from) && !mayBeEarly {
+				if l.wasCommitted(done, r.from) && !l.wasSkipped(done) && !a.hasHiddenRepeat(l, done) {
 					a.w.fail(ruleWorked, "record %d of partition %d was finished at %s, but the file has %v",
 						done.offset, p, a.w.clock(done.finishedAt), file.Ranges)
 				}
@@ -350,6 +348,25 @@ func (l *partitionLedger) wasCommitted(done processing, by time.Time) bool {
 	return slices.ContainsFunc(l.commits, func(c commit) bool {
 		return c.offset > done.offset && !c.sent.Before(done.finishedAt) && c.acknowledged.Before(by)
 	})
+}
+
+// wasSkipped reports whether a record is the rest of an old batch, which a command has named as skipped.
+func (l *partitionLedger) wasSkipped(done processing) bool {
+	return slices.ContainsFunc(l.moves, func(m move) bool {
+		return m.from <= done.offset && done.offset < m.to && done.polledAt.Before(m.until)
+	})
+}
+
+// hasHiddenRepeat reports whether the application has processed a record again that it had committed, while its commits
+// stayed where they were. No history shows that, unless the sidecars have guarded a rewind.
+func (a *application) hasHiddenRepeat(l *partitionLedger, done processing) bool {
+	wasCommitted := slices.ContainsFunc(l.commits, func(c commit) bool {
+		return c.offset > done.offset && c.sent.Before(done.finishedAt)
+	})
+	isReplay := slices.ContainsFunc(l.moves, func(m move) bool {
+		return m.to <= done.offset && done.offset < m.from && m.period.from.Before(done.polledAt)
+	})
+	return wasCommitted && a.repeatsOldOffsets() && (!isReplay || a.w.wasHandedOverAfter(a.w.started))
 }
 
 func (l *partitionLedger) wasEverProcessed(offset int64) bool {
