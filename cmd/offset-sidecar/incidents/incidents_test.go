@@ -41,9 +41,9 @@ func TestIncidents(t *testing.T) {
 type action func(*operator)
 
 var (
-	rewind, skip, undo = (*operator).rewind, (*operator).skip, (*operator).undo
-	stop, look, peek   = (*operator).pause, (*operator).look, (*operator).lookWithTool
-	askForRange        = (*operator).askForRange
+	rewind, skip, undo     = (*operator).rewind, (*operator).skip, (*operator).undo
+	stop, look, peek       = (*operator).pause, (*operator).look, (*operator).lookWithTool
+	rewindFar, askForRange = (*operator).rewindFar, (*operator).askForRange
 )
 
 // theme is what a seed is mostly about. In an even mix, a fault that needs three things to meet is too rare.
@@ -57,6 +57,8 @@ type theme struct {
 
 var themes = []theme{
 	{actions: []action{rewind}, favours: func(k kind) bool { return !k.rebalancesInPoll }},
+	{actions: []action{rewindFar}, favours: func(k kind) bool { return k.library == franzGo }},
+	{actions: []action{skip}, favours: func(k kind) bool { return k.keepsLongPoll && k.work == inLoop }},
 	{actions: []action{rewind}, favours: func(k kind) bool { return k.isJob || k.work == inQueue }},
 	{actions: []action{rewind, peek}, favours: func(k kind) bool { return k.fetchesAhead }, isWatched: true},
 	{actions: []action{skip}, favours: func(k kind) bool { return k.keepsOwnOffsets }},

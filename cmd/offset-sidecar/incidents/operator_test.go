@@ -127,6 +127,8 @@ func (o *operator) rewind() {
 	o.perhapsRevert(o.seek(oneOf(o.random, "-5", "-5", "-30", "-200", "earliest")))
 }
 
+func (o *operator) rewindFar() { o.seek(oneOf(o.random, "-200", "earliest")) }
+
 func (o *operator) skip() {
 	path := filepath.Join(o.dir, o.newReason()+"json")
 	r := o.seek(oneOf(o.random, "latest", "latest", "+1", "+50"), "--save", path)
@@ -185,17 +187,20 @@ func (o *operator) describe() *sighting {
 	return seen
 }
 
-// lookWithTool reads a partition for a moment with the application's client id, as kcat does beside librdkafka.
+// lookWithTool reads the last records with the application's client id, as kcat does beside librdkafka.
 func (o *operator) lookWithTool() {
-	p := o.random.Int32N(o.app.topic.partitions)
-	offset := o.app.topic.start(p) + o.random.Int64N(o.app.topic.end(p)-o.app.topic.start(p)+1)
-	o.w.tell("%s: reads partition %d at %d with the application's client id", o.name, p, offset)
+	count := oneOf[int64](o.random, 1, 3, 100)
+	offsets := map[int32]int64{}
+	for p := range o.app.topic.partitions {
+		offsets[p] = max(o.app.topic.start(p), o.app.topic.end(p)-count)
+	}
+	o.w.tell("%s: reads at %v with the application's client id", o.name, offsets)
 
 	defer o.app.noteCommand()()
 	ctx, exit := context.WithTimeout(context.Background(), 5*time.Second)
 	defer exit()
 	tool := newFetcher(ctx, o.w.terminal(o.random), o.app.clientID, o.app.topic.name)
-	_, _ = tool.fetch(map[int32]int64{p: offset}) // only the request matters
+	_, _ = tool.fetch(offsets) // only the request matters
 }
 
 // undo notes the group's offsets, and restores them later.

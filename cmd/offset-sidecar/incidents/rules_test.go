@@ -111,7 +111,7 @@ func (w *world) wasHandedOverAfter(then time.Time) bool {
 
 // checkProcessed waits until the application has no debt. The producers must have stopped.
 func (a *application) checkProcessed() {
-	const patience = 10 * time.Minute
+	const patience = 40 * time.Minute
 	deadline := time.Now().Add(patience)
 	d := a.firstDebt()
 	for ; d != nil && time.Now().Before(deadline); d = a.firstDebt() {

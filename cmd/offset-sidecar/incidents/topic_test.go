@@ -31,7 +31,7 @@ var (
 	traffics = []traffic{
 		busy, {name: "busy", initial: 300, isBusy: true}, {name: "empty"}, {name: "quiet", initial: 40}, {name: "quiet", initial: 300},
 		{name: "quiet", initial: 900}, {name: "far behind", initial: 900, isBusy: true},
-		{name: "bursting", initial: 20, isBusy: true, burst: 1200},
+		{name: "bursting", initial: 20, isBusy: true, burst: 2200},
 	}
 )
 
