@@ -258,6 +258,9 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	for _, pause := range r.DescribePauses() {
 		phrase.Fprintf(w, "paused      %s\n", pause)
 	}
+	if stored := storedOffsets(r.Offsets); len(stored) > 0 {
+		phrase.Fprintf(w, "deferred    since a rewind, a restart would begin in %s\n", phrase.ShortList(stored, " and "))
+	}
 	if warning := r.PauseWarning(); warning != "" {
 		phrase.Fprintf(w, "warning     %s\n", warning)
 	}
@@ -284,6 +287,16 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 			cmp.Or(owners[fmt.Sprintf("%s/%d", o.Topic, o.Partition)], "-"), cmp.Or(o.Status, "-"))
 	}
 	return t.Flush()
+}
+
+// storedOffsets names the stored offsets of the partitions whose last commit is deferred.
+func storedOffsets(offsets []group.OffsetDescription) (names []string) {
+	for _, o := range offsets {
+		if o.Stored != nil {
+			names = append(names, fmt.Sprintf("%s at %d", phrase.Partition(o.Topic, o.Partition), *o.Stored))
+		}
+	}
+	return names
 }
 
 // writeMembers writes the table of a group's members. It has a POD column if any member's pod is known.

@@ -8,6 +8,7 @@
 //	backfill     'backfill', 'wait-job' and 'worker'
 //	manifest     'manifest'
 //	demo         the shop of 'dev --demo'
+//	incidents    a simulation of applications, operators and faults
 //	sidecartest  for tests: the program and whole clusters in the test's process
 package main
 

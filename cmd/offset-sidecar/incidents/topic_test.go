@@ -29,7 +29,8 @@ type traffic struct {
 var (
 	busy     = traffic{name: "busy", initial: 20, isBusy: true}
 	traffics = []traffic{
-		busy, {name: "busy", initial: 300, isBusy: true}, {name: "empty"}, {name: "quiet", initial: 40}, {name: "quiet", initial: 300},
+		busy, {name: "busy", initial: 300, isBusy: true},
+		{name: "empty"}, {name: "quiet", initial: 40}, {name: "quiet", initial: 300},
 		{name: "quiet", initial: 900}, {name: "far behind", initial: 900, isBusy: true},
 		{name: "bursting", initial: 20, isBusy: true, burst: 2200},
 	}

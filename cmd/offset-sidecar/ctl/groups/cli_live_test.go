@@ -130,6 +130,7 @@ func TestLiveSeekMovesRunningConsumer(t *testing.T) {
 		out := g.expect("seek g --topic t:1 --to 4 --live --execute", exit.OK,
 			"(?s)t-1 revoked and written.*t-1 fetched.*t-1 committed", "1 of 1 partition followed", "known to be from the replay")
 		g.awaitReads([4]int{10, 16, 10, 10})
+		g.expect("describe g", exit.OK, "a restart would begin in t-1 at 4\n", `t +1 +10 +10 +0 `)
 		g.expect("seek g --topic t:1 --to +1 --live --execute", exit.Failed, "committed at 10", "move it back to 5")
 
 		_, undo, _ := strings.Cut(out, "To undo: offset-sidecar groups ")
