@@ -94,5 +94,3 @@ var kinds = []kind{
 func (k kind) commitsBeforeRevoking() bool {
 	return k.commits == positions || k.commits == changes || k.commits == newHighs
 }
-
-func (k kind) repeatsOldOffsets() bool { return k.commits == lastAgain || k.commits == highestAgain }

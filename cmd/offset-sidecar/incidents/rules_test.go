@@ -337,7 +337,7 @@ func (a *application) checkWorked(file rangefile.File, window period, r *result)
 			for _, m := range l.moves {
 				coversSkip := m.succeeded && m.from >= 0 && m.to > m.from && has(file, p, m.from) && has(file, p, m.to-1)
 				if coversSkip && m.until.Before(r.from) && !strings.Contains(r.text, m.reason) && !l.wasEverProcessed(m.from) {
-					a.w.fail(ruleNamed, "the file has %v, but the command does not mention %q", file.Ranges, m.reason)
+					a.w.fail(ruleNamed, "the command does not mention %q:\n%s", m.reason, r.text)
 				}
 			}
 		})
@@ -357,8 +357,8 @@ func (l *partitionLedger) wasSkipped(done processing) bool {
 	})
 }
 
-// hasHiddenRepeat reports whether the application has processed a record again that it had committed, while its commits
-// stayed where they were. No history shows that, unless the sidecars have guarded a rewind.
+// hasHiddenRepeat reports whether the application has processed a record again that it had committed, as after a
+// rebalance in the middle of a batch. No history shows that, unless the sidecars have guarded a rewind.
 func (a *application) hasHiddenRepeat(l *partitionLedger, done processing) bool {
 	wasCommitted := slices.ContainsFunc(l.commits, func(c commit) bool {
 		return c.offset > done.offset && c.sent.Before(done.finishedAt)
@@ -366,7 +366,7 @@ func (a *application) hasHiddenRepeat(l *partitionLedger, done processing) bool 
 	isReplay := slices.ContainsFunc(l.moves, func(m move) bool {
 		return m.to <= done.offset && done.offset < m.from && m.period.from.Before(done.polledAt)
 	})
-	return wasCommitted && a.repeatsOldOffsets() && (!isReplay || a.w.wasHandedOverAfter(a.w.started))
+	return wasCommitted && (!isReplay || a.w.wasHandedOverAfter(a.w.started))
 }
 
 func (l *partitionLedger) wasEverProcessed(offset int64) bool {

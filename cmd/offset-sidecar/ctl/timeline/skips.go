@@ -46,9 +46,11 @@ func (p *Plan) SkipsIn(spans map[group.Partition]Span) (skips []Skip) {
 			skip.Start = max(skip.Start, spans[partition].Start)
 			skip.Stop = min(skip.Stop, spans[partition].Stop)
 
-			// If the group has been rewound since, it has read those records after all.
+			// If the group has been rewound since, it has read those records after all. Only the sidecars' own times
+			// can show that: by a broker's clock, a commit from before the skip may seem to be later.
 			past := p.Offsets[partition]
-			isRewound := past.IsKnown() && skip.At.Before(past.At)
+			isAfterSkip := past.IsKnown() && past.Reason != InKafka && skip.At.Before(past.At)
+			isRewound := isAfterSkip && past.Offset < skip.Stop
 			if skip.Start < skip.Stop && !isRewound {
 				skips = append(skips, skip)
 			}
