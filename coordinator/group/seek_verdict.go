@@ -103,13 +103,16 @@ func (j *judge) verdictOf(seek *Seek) Verdict {
 // verdictFromTarget is verdictOf for a consumer that began at the target.
 func (j *judge) verdictFromTarget(seek *Seek) Verdict {
 	owner := j.owners[seek.partition()]
+
+	// Arroyo commits nothing during a replay, and so looks stalled in one.
+	isHung := slices.Contains(j.stalled, owner) && !seek.Interrupts
 	switch {
 	case seek.Phase == Committed:
 		return HasCommitted
 	case j.working[owner]:
 		return IsQueued
-	case seek.ReadsOn && seek.isRewind() && !slices.Contains(j.stalled, owner):
-		// Arroyo commits nothing during a replay. After a skip, only a hung application lets its client read on silently.
+	case seek.ReadsOn && seek.isRewind() && !isHung:
+		// After a skip, only a hung application lets its client read on silently.
 		return ReadsOn
 	}
 	return WaitsThere

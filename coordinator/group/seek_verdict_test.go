@@ -31,6 +31,10 @@ func TestVerdictOfASeek(t *testing.T) {
 		"only asked":         {state: rewind(Fetched, AtTarget), want: WaitsThere},
 		"reads on":           {state: rewind(Fetched, AtTarget, readsOn), want: ReadsOn},
 		"hangs and reads on": {state: rewind(Fetched, AtTarget, readsOn), stalled: []string{"m"}, want: WaitsThere},
+		"was silent in an earlier replay": {
+			state:   rewind(Fetched, AtTarget, readsOn, func(seek *Seek, _ *Description) { seek.Interrupts = true }),
+			stalled: []string{"m"}, want: ReadsOn,
+		},
 		"reads on after a skip": {
 			state: rewind(Fetched, AtTarget, readsOn, func(seek *Seek, _ *Description) { seek.Offset = 101 }), want: WaitsThere,
 		},
