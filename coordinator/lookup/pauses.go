@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -18,6 +19,13 @@ const OwnPrefix = "__offset_sidecar."
 // PausesGroup returns the id of the upstream group in which a sidecar cluster saves the pauses of the group id. It has
 // no scope, because id is unique in the upstream cluster. No scope has a colon.
 func PausesGroup(cluster, id string) string { return OwnPrefix + cluster + ".pauses:" + id }
+
+// ClusterOfPauses is the inverse of PausesGroup. It reports false if name is not a PausesGroup of the group id.
+func ClusterOfPauses(name, id string) (cluster string, ok bool) {
+	rest, isOwn := strings.CutPrefix(name, OwnPrefix)
+	cluster, paused, _ := strings.Cut(rest, ".pauses:")
+	return cluster, isOwn && paused == id
+}
 
 // SavedPauses is the metadata of that group's offset.
 type SavedPauses struct {

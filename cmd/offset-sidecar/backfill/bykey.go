@@ -186,6 +186,7 @@ func (p *plan) executeByKey(ctx context.Context, c *subcommand.Invocation) error
 	if b.isCut {
 		fmt.Fprintln(c.Stdout, firstNotice)
 	}
+	b.client.AddSavedPauses(ctx, b.state)
 	b.state.PrintNextStep(c, b.spans, p.selected)
 	return nil
 }

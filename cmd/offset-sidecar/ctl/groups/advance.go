@@ -35,10 +35,12 @@ func groupsAdvance(c *subcommand.Invocation, result *resetResult) error {
 
 	var state *production.State
 	positions := func(ctx context.Context, client *sidecars.Client, _ *offsets.Skipped) ([]offsets.Position, error) {
-		state, err = productionClient(ctx, c, client).Read(ctx)
+		reader := productionClient(ctx, c, client)
+		state, err = reader.Read(ctx)
 		if err != nil {
 			return nil, err
 		}
+		reader.AddSavedPauses(ctx, state)
 		return state.PositionsAfter(spans)
 	}
 	if err := resetGroup(c, c.Args[0], options, result, positions); err != nil || !options.execute {

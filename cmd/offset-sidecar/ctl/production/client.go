@@ -134,6 +134,25 @@ func (c *Client) Read(ctx context.Context) (*State, error) {
 	return s, err
 }
 
+// AddSavedPauses adds the pauses of a group that no sidecars have at present, and that apply again when they return. It
+// lists all groups to find them, so Read does not. They only select advice, so it leaves out what it cannot read.
+func (c *Client) AddSavedPauses(ctx context.Context, s *State) {
+	if s.IsCoordinated || len(s.Claims) > 0 {
+		return
+	}
+
+	listed, _, _ := c.Groups(ctx, nil)
+	for _, name := range listed.Groups() {
+		cluster, isCopy := lookup.ClusterOfPauses(name, c.Group)
+		if !isCopy {
+			continue
+		}
+		if saved, _ := lookup.VisiblePauses(ctx, c.Raw, cluster, c.Group, nil); saved != nil && len(saved.Pauses) > 0 {
+			s.Pauses = saved.Pauses
+		}
+	}
+}
+
 // readControl adds what the sidecars know of the group's pauses, if they coordinate it.
 func (c *Client) readControl(ctx context.Context, s *State) error {
 	described, err := c.sidecars.State(ctx, c.Group)
