@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 )
 
 // UndoOptions says what to undo.
@@ -90,7 +91,11 @@ func offsetsAt(h Histories, then time.Time) *Plan {
 // readSidecars sets the plan's offsets from the sidecars' history.
 func (p *Plan) readSidecars() {
 	entries := map[group.Partition][]group.Commit{}
+	isEarly := p.earlyEntries()
 	for _, c := range p.Sidecars.Commits {
+		if isEarly[entry{position{c.TopicPartition(), c.Offset}, c.At.UnixMilli()}] {
+			continue
+		}
 		entries[c.TopicPartition()] = append(entries[c.TopicPartition()], c)
 		if c.Offset < 0 && c.At.After(p.LastDeletion) {
 			p.LastDeletion = c.At
@@ -115,6 +120,27 @@ func (p *Plan) readSidecars() {
 		}
 		p.Offsets[partition] = past
 	}
+}
+
+// entry identifies a commit in a history.
+type entry struct {
+	position
+	unixMillis int64
+}
+
+// earlyEntries returns the entries that are not true at the plan's time. The history dates the offset that a seek has
+// replaced just before the command, for that command's undo. But the members may have reached it only while it waited.
+func (p *Plan) earlyEntries() map[entry]bool {
+	early := map[entry]bool{}
+	for _, e := range p.Sidecars.Events {
+		for _, m := range e.Moves {
+			if isWaiting := !p.Time.Before(e.At) && p.Time.UnixMilli() < m.Written; isWaiting {
+				replaced := position{group.Partition{Topic: m.Topic, Index: m.Partition}, m.From}
+				early[entry{replaced, lag.BeforeSeek(&e).UnixMilli()}] = true
+			}
+		}
+	}
+	return early
 }
 
 // markDoubts keeps the plan from restoring the offsets that a history has, but that may not be the right ones.
