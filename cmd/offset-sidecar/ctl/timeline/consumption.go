@@ -77,7 +77,16 @@ func ReadConsumption(h Histories, w Window, read CommitsFunc) (_ *Consumption, e
 }
 
 func (c *Consumption) addSidecars(history *lag.CommitHistory) {
+	hasEntry := map[group.Partition]bool{}
 	for _, commit := range slices.Backward(history.Commits) {
+		// The sidecars import what Kafka has. If they begin with a commit of their own instead, then Kafka's offset for
+		// a little earlier may be a copy, by a clock that is behind.
+		p, sinceStart := commit.TopicPartition(), commit.At.Sub(c.window.From)
+		if !hasEntry[p] && !commit.Imported && sinceStart > 0 && sinceStart < maxLateness {
+			c.of(p).lackedOffset = true
+		}
+		hasEntry[p] = true
+
 		// A migration can look like a deletion. Kafka's history, which must fill the gap, shows a real one.
 		mayBeMigration := commit.Offset == none && c.gaps[commit.TopicPartition()]
 		if commit.At.After(c.window.From) && !mayBeMigration {
