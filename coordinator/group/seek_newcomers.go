@@ -26,9 +26,13 @@ const (
 // noteEviction remembers a member whose session has expired, unless its process has closed its connections. librdkafka
 // notices that by itself, and rejoins without being told.
 func (b *machineBase) noteEviction(s *State, who *identity, history *connectionHistory) {
-	if len(b.evicted) < maxEvicted && !s.hasClosedAll(history, rejoinTime) {
-		b.evicted = append(b.evicted, who.clientID)
+	if s.hasClosedAll(history, rejoinTime) {
+		return
 	}
+	if len(b.evicted) == maxEvicted {
+		b.evicted = slices.Delete(b.evicted, 0, 1)
+	}
+	b.evicted = append(b.evicted, who.clientID)
 }
 
 // noteNewMember records whether the member that the current request adds is a newcomer.
