@@ -43,6 +43,8 @@ type roleNode struct {
 	// Set by prepare: whether the node has the newest revision, and the voters' scores with it (see scoreWith).
 	currentRevision   bool
 	score, scoreAdded placementScore
+	// Also set by prepare: most sidecars run one revision, and this node another.
+	inMinority bool
 
 	excluded      bool          // it was an unreachable standby, or failed verification as a new one
 	lastExclusion time.Duration // length of its last exclusion for failing verification, or 0
@@ -58,6 +60,7 @@ type roleView struct {
 	failedTransfers int         // number of failed leadership transfers
 	nextTransfer    time.Time   // earliest time for the next transfer
 	timing          roleTiming
+	minorityVotes   int // set by prepare: the most votes that can be lost at once without the quorum
 }
 
 // roleTiming holds the delays used by plan.
@@ -202,6 +205,8 @@ func votersFor(n, maxVoters int) int {
 //     the cluster further.
 //   - The leader must use the same upstream cluster as most voters. The offsets belong to one upstream cluster, and
 //     sidecars of any other are rejected.
+//   - If most sidecars run one revision, that revision has most of the votes. The others, such as canaries, tend to be
+//     deleted or to fail together.
 //   - When the cluster is stable, votes move to nodes that improve the placementScore, even the leader's vote.
 //
 // plan never returns a change that would leave the responsive voters without a majority.
@@ -240,7 +245,7 @@ func (v *roleView) plan() roleChange {
 // The newest revision (--revision) is that of the most recently started sidecar, and pods of other revisions are about
 // to be replaced. Neither the name of a revision nor its first start can decide this: names are unordered, and a
 // rollback makes an old revision the newest again, possibly with some of its pods still running. Anchors are compared
-// separately. A wrong clock or a restarted old pod at worst makes a few votes move twice, because a revision alone
+// separately. A wrong clock or a restarted old pod at worst makes a few votes move twice, because being newest
 // never triggers a change.
 func (v *roleView) prepare() {
 	slices.SortFunc(v.nodes, func(a, b *roleNode) int { return cmp.Compare(a.id, b.id) })
@@ -250,10 +255,32 @@ func (v *roleView) prepare() {
 			newest[n.anchor] = n
 		}
 	}
+	v.markMinority()
+
 	voters, wanted := v.filter(voter, v.staying), v.targetVoters()
+	v.minorityVotes = wanted / 2
 	for _, n := range v.nodes {
 		n.currentRevision = n.revision == newest[n.anchor].revision
-		n.score, n.scoreAdded = scoreWith(voters, n, wanted)
+		n.score, n.scoreAdded = v.scoreWith(voters, n, wanted)
+	}
+}
+
+// markMinority sets inMinority. Anchors are deployed separately, and do not count.
+func (v *roleView) markMinority() {
+	total, sidecars := 0, map[string]int{}
+	for _, n := range v.nodes {
+		if v.staying(n) && !n.anchor {
+			total++
+			sidecars[n.revision]++
+		}
+	}
+
+	for revision, count := range sidecars {
+		if count > total/2 {
+			for _, n := range v.nodes {
+				n.inMinority = !n.anchor && n.revision != revision
+			}
+		}
 	}
 }
 
@@ -509,7 +536,7 @@ func (v *roleView) planShrink() roleChange {
 	}
 	worst := slices.MaxFunc(others, func(a, b *roleNode) int {
 		return cmp.Or(
-			scoreOf(without(voters, a.id)).compare(scoreOf(without(voters, b.id))),
+			v.scoreOf(without(voters, a.id)).compare(v.scoreOf(without(voters, b.id))),
 			boolCompare(!a.ready, !b.ready),
 			boolCompare(!a.currentRevision, !b.currentRevision),
 			compareVersions(b.version, a.version),
@@ -542,27 +569,30 @@ func (v *roleView) eligibleForwarders() []*roleNode {
 	return v.filter(forwarder, func(n *roleNode) bool { return n.state == gossip.Alive && !n.excluded })
 }
 
-// planRebalance improves voter placement once the cluster is stable. It moves a vote to an anchor, to a zone or machine
-// that has none, or off a spot machine.
+// planRebalance improves voter placement once the cluster is stable. It moves a vote to an anchor, to the majority's
+// revision, to a zone or machine that has none, or off a spot machine.
 func (v *roleView) planRebalance() roleChange {
 	voters := v.filter(voter, nil)
 	if len(voters) != v.targetVoters() || len(v.filter(voter, v.staying)) != len(voters) {
 		return roleChange{}
 	}
-	score := scoreOf(voters)
+	score := v.scoreOf(voters)
 	better := func(n *roleNode) bool { return n.score.compare(score) > 0 }
 	for _, n := range v.candidates(v.timing.minReady) {
 		if !better(n) {
 			continue
 		}
 		others := without(voters, v.self)
-		canReplace := func(out *roleNode) bool { return scoreOf(append(without(voters, out.id), n)).compare(score) > 0 }
+		canReplace := func(out *roleNode) bool { return v.scoreOf(append(without(voters, out.id), n)).compare(score) > 0 }
 		if !slices.ContainsFunc(others, canReplace) {
 			if len(others) == 0 || v.failedTransfers >= maxTransferAttempts || v.now.Before(v.nextTransfer) {
 				continue
 			}
 			to := v.pickTransferee(others)
 			return roleChange{kind: transferLeadership, id: to, why: "better voter candidate must replace the leader"}
+		}
+		if n.score.excess < score.excess {
+			return roleChange{kind: promote, id: n.id, why: "most sidecars' revision has too few votes"}
 		}
 		return roleChange{kind: promote, id: n.id, why: "better placement (anchor, zone, machine or non-spot)"}
 	}
@@ -592,11 +622,13 @@ func (v *roleView) candidates(stable time.Duration) []*roleNode {
 	return found
 }
 
-// compareAsVoter orders nodes from best voter to worst. It prefers anchors, then the newest revision, the best
-// placementScore, the newest version (older ones are about to be replaced), and finally the longest-standing member.
+// compareAsVoter orders nodes from best voter to worst. It prefers anchors, then nodes that leave the votes to the
+// majority's revision, the newest revision, the best placementScore, the newest version (older ones are about to be
+// replaced), and finally the longest-standing member.
 func (v *roleView) compareAsVoter(a, b *roleNode) int {
 	return cmp.Or(
 		boolCompare(b.anchor, a.anchor),
+		cmp.Compare(a.scoreAdded.excess, b.scoreAdded.excess),
 		boolCompare(b.currentRevision, a.currentRevision),
 		b.score.compare(a.score),
 		b.scoreAdded.compare(a.scoreAdded),
@@ -612,9 +644,10 @@ func (v *roleView) compareAsStandby(a, b *roleNode) int {
 	return cmp.Or(cmp.Compare(a.lastExclusion, b.lastExclusion), v.compareAsVoter(a, b))
 }
 
-// placementScore rates a set of voters. The fields are in order of importance, and higher is better.
+// placementScore rates a set of voters. The fields are in order of importance, and higher is better, except for excess.
 type placementScore struct {
 	anchors         int // voters that are anchors
+	excess          int // voters inMinority, beyond minorityVotes
 	zones, machines int // distinct zones and machines
 	nonSpot         int // voters not on spot machines
 }
@@ -622,17 +655,22 @@ type placementScore struct {
 func (w placementScore) compare(o placementScore) int {
 	return cmp.Or(
 		cmp.Compare(w.anchors, o.anchors),
+		cmp.Compare(o.excess, w.excess),
 		cmp.Compare(w.zones, o.zones),
 		cmp.Compare(w.machines, o.machines),
 		cmp.Compare(w.nonSpot, o.nonSpot),
 	)
 }
 
-func scoreOf(voters []*roleNode) (w placementScore) {
+func (v *roleView) scoreOf(voters []*roleNode) (w placementScore) {
+	minority := 0
 	for i, n := range voters { // there are at most six
 		before := voters[:i]
 		if n.anchor {
 			w.anchors++
+		}
+		if n.inMinority {
+			minority++
 		}
 		if !n.spot {
 			w.nonSpot++
@@ -644,21 +682,22 @@ func scoreOf(voters []*roleNode) (w placementScore) {
 			w.machines++
 		}
 	}
+	w.excess = max(0, minority-v.minorityVotes)
 	return w
 }
 
 // scoreWith returns two scores for making n a voter. added is the score with n added. best is the highest score with n
 // replacing another voter, or equal to added if more voters are wanted.
-func scoreWith(voters []*roleNode, n *roleNode, wanted int) (best, added placementScore) {
+func (v *roleView) scoreWith(voters []*roleNode, n *roleNode, wanted int) (best, added placementScore) {
 	voters = append(without(voters, n.id), n)
-	added = scoreOf(voters)
+	added = v.scoreOf(voters)
 	if len(voters) <= wanted {
 		return added, added
 	}
 	last := len(voters) - 1
 	for i := range last {
 		voters[i], voters[last] = voters[last], voters[i]
-		if w := scoreOf(voters[:last]); w.compare(best) > 0 {
+		if w := v.scoreOf(voters[:last]); w.compare(best) > 0 {
 			best = w
 		}
 		voters[i], voters[last] = voters[last], voters[i]

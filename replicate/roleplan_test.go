@@ -408,6 +408,10 @@ func calm(t *testing.T, seed uint64, s *roleSim, story []string) {
 	if staying == 0 || crashed > 0 && voters+crashed >= want {
 		return
 	}
+	if view := s.view(); view.scoreOf(view.filter(voter, nil)).excess > 0 {
+		t.Fatalf("seed %d: a minority revision has the quorum\n%s\nafter %s\n%s",
+			seed, s.roles(), strings.Join(story, ", "), s.log.String())
+	}
 	if voters != want || standbys != min(maxStandbys, staying-want) {
 		t.Fatalf("seed %d: of %d there are %d voters and %d standbys\n%s\nafter %s\n%s",
 			seed, staying, voters, standbys, s.roles(), strings.Join(story, ", "), s.log.String())

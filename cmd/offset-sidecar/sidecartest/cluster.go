@@ -1,6 +1,7 @@
 package sidecartest
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net"
 	"os"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -90,9 +92,17 @@ func (c *Cluster) KafkaClient(options ...kgo.Opt) *kgo.Client {
 // AddPod starts a pod with a new address and an empty data directory.
 func (c *Cluster) AddPod() *Pod {
 	c.t.Helper()
+	return c.AddPodWithRole("auto")
+}
+
+// AddPodWithRole is like AddPod. Only with the role "client", the sidecar gets other flags than the rest.
+func (c *Cluster) AddPodWithRole(role string) *Pod {
+	c.t.Helper()
 	c.podsAdded++
 	name := fmt.Sprint("pod-", c.podsAdded)
 	p := &Pod{Name: name, Host: c.Network.AddHost(service), Dir: filepath.Join(c.dir, name), cluster: c}
+	p.UID = rand.Text()
+	p.isClient = role == replicate.RoleClient
 	c.Pods = append(c.Pods, p)
 	p.Start()
 	return p
@@ -155,13 +165,15 @@ func (c *Cluster) AwaitHealthy() {
 // Pod is a host with a sidecar on the default ports.
 type Pod struct {
 	Name    string
+	UID     string
 	Host    *memnet.Host
 	Dir     string          // the data directory
 	Sidecar *daemon.Sidecar // nil unless it runs
 
-	cluster *Cluster
-	process *Invocation
-	pastLog string // of the previous process
+	cluster  *Cluster
+	isClient bool
+	process  *Invocation
+	pastLog  string // of the previous process
 }
 
 // Start starts the sidecar, with the data directory as it is.
@@ -171,7 +183,12 @@ func (p *Pod) Start() {
 		p.pastLog = p.process.Stderr.String()
 	}
 	p.Host.Up()
-	args := append([]string{"run", "--data-dir", p.Dir, "--log-format", "text"}, p.cluster.flags...)
+	args := append([]string{"run", "--log-format", "text"}, p.cluster.flags...)
+	if p.isClient {
+		args = append(args, "--role", replicate.RoleClient, "--bootstrap-arbiter=")
+	} else {
+		args = append(args, "--data-dir", p.Dir)
+	}
 	p.process = p.Command(args...)
 	p.Sidecar = p.process.AwaitReady(p.cluster.t)
 }
@@ -179,9 +196,12 @@ func (p *Pod) Start() {
 // Stop sends SIGTERM to the sidecar and waits for a clean exit.
 func (p *Pod) Stop() {
 	p.cluster.t.Helper()
-	p.process.Terminate()
+	p.Terminate()
 	p.AwaitExit()
 }
+
+// Terminate sends SIGTERM to the sidecar.
+func (p *Pod) Terminate() { p.process.Terminate() }
 
 // AwaitExit waits for the clean exit of a sidecar that is shutting down.
 func (p *Pod) AwaitExit() {
@@ -223,7 +243,7 @@ func (p *Pod) Log() string { return p.pastLog + p.process.Stderr.String() }
 
 // Command starts the program in the pod, like 'kubectl exec'.
 func (p *Pod) Command(args ...string) *Invocation {
-	env := []string{"POD_NAME=" + p.Name, "POD_IP=" + p.Host.IP(), "NODE_NAME=node-of-" + p.Name}
+	env := []string{"POD_NAME=" + p.Name, "POD_UID=" + p.UID, "POD_IP=" + p.Host.IP(), "NODE_NAME=node-of-" + p.Name}
 	return p.cluster.program.start(p.Host.Net(), map[string]string{"HOME": p.Dir}, env, args)
 }
 
