@@ -24,7 +24,7 @@ const (
 type Author struct {
 	User   string `json:"user,omitempty"`   // who made the change
 	Reason string `json:"reason,omitempty"` // their --reason
-	// Command is undo, import or clone, if that subcommand has made a seek or a reset.
+	// Command is undo, import, clone or backfill, if that subcommand has made a seek or a reset.
 	Command string `json:"command,omitempty"`
 }
 

@@ -64,7 +64,7 @@ func (p *plan) advance(c *subcommand.Invocation, finished rangefile.Ranges) erro
 		b.state = state
 	}
 
-	command := suggest.AdvanceCommand(p.group, finished, b.state.ChangeFlags()...)
+	command := suggest.AdvanceCommand(p.group, finished, append(audit.AuthorArgs(c), b.state.ChangeFlags()...)...)
 	if len(b.state.Claims) > 0 {
 		fmt.Fprintf(c.Stdout, "The group is claimed, so only its sidecars can move it past the finished offsets. Run this "+
 			"at one of them, or the group repeats those:\n  %s\n", c.AddNext("advance", command))
@@ -74,7 +74,7 @@ func (p *plan) advance(c *subcommand.Invocation, finished rangefile.Ranges) erro
 	// A signal may have ended the copies. Only another one interrupts this.
 	ctx, stop := c.Interruptible()
 	defer stop()
-	if err := b.client.Advance(ctx, finished, audit.Author(c)); err != nil {
+	if err := b.client.Advance(ctx, c, finished); err != nil {
 		return fmt.Errorf("the group could not be moved past the finished offsets: %w\n"+
 			"It repeats them, unless this succeeds:\n  %s", err, c.AddNext("advance", command))
 	}

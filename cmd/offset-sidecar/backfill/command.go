@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/tuning"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/backfill/worker"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/production"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -52,13 +53,13 @@ func Command(p *subcommand.Program) *cli.Command {
 	}
 	c := p.NewCommand("backfill [FILE] -- COMMAND…",
 		"process a group's backlog, or the records of a range file, with extra copies of an application",
-		subcommand.WithResult(run), flags, production.AddressFlags, tuning.Flags, subcommand.ExecuteFlag, subcommand.OutputFlag,
+		subcommand.WithResult(run), flags, production.AddressFlags, tuning.Flags, audit.Flags(), subcommand.OutputFlag,
 		subcommand.Flags("run", worker.SharedSettings...))
 	c.Description = "'groups range' and 'groups seek --save' write range files. Each copy of COMMAND gets the address of a\n" +
 		"private sidecar in KAFKA_BOOTSTRAP_SERVERS, and its number, from 0, in " + workerVariable + ".\n" +
 		"With --execute, exit code 0 means that every record was delivered and committed, and that the application\n" +
 		"then ended cleanly. With --by-key, it also means that each key's records were delivered in order while the\n" +
-		"group was stopped. The group is then moved past them."
+		"group was stopped. The group is then moved past them, and its sidecars record that with --reason."
 	return c
 }
 
@@ -160,6 +161,9 @@ func run(c *subcommand.Invocation, result *result) error {
 		return err
 	}
 	r.result = result
+	if !r.options.ByKey {
+		audit.WarnIfLost(c, errors.New("only a backfill by key changes its group"))
+	}
 	if r.path == "" {
 		return runByKey(c, r, rangefile.File{Group: c.String("group")})
 	}

@@ -2,11 +2,14 @@ package backfill
 
 import (
 	"log/slog"
+	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
+	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // startLocalSidecar starts a sidecar that the launcher's environment names, and returns its address.
@@ -50,4 +53,34 @@ func TestMirroredGroupNeedsNoSidecar(t *testing.T) {
 	addr, _ := keyedKafka(t, 10, 3)
 	cmdtest.Consume(t, startLocalSidecar(t, addr, "mirror"), "orders", "billing", 1)
 	expectRun(t, []string{"--group=billing", "--by-key", "--upstream", addr, "--allow-listener"}, 0, "add --execute")
+}
+
+func TestMoveIsAnEventWhereSidecarsHaveTheGroup(t *testing.T) {
+	for _, movesAtSidecar := range []bool{true, false} {
+		addr, admin := keyedKafka(t, 10, 3)
+		sidecar := startLocalSidecar(t, addr, "mirror")
+		client := cmdtest.Client(t, sidecar)
+		moveBilling(t, kadm.NewClient(client), 20)
+
+		flags := []string{"--reason", "catching up", "--user", "ann"}
+		if movesAtSidecar {
+			flags = append(flags, "--bootstrap", sidecar)
+		}
+		expectRun(t, groupArgs(addr, plain, flags...), 0, "Moved group")
+		expectOffset(t, admin, 30)
+
+		response, err := api.ViewRequest(api.HistoryView, "billing").RequestWith(t.Context(), client)
+		if err != nil {
+			t.Fatal(err)
+		}
+		history := *response.Resources[0].ErrorMessage
+		if !strings.Contains(history, `"user":"ann","reason":"catching up","command":"backfill"`) {
+			t.Errorf("with %v, the history has no event: %s", flags, history)
+		}
+	}
+}
+
+func TestReasonThatNoSidecarCanRecordGetsAWarning(t *testing.T) {
+	addr, _ := keyedKafka(t, 10, 3)
+	expectRun(t, groupArgs(addr, plain, "--reason", "catching up"), 0, "Moved group", "--reason is not recorded")
 }

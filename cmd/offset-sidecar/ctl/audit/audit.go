@@ -61,6 +61,16 @@ func checkText(text string) error {
 	return nil
 }
 
+// AuthorArgs returns the --reason and --user of a subcommand, for a command that it suggests.
+func AuthorArgs(c *subcommand.Invocation) (args []string) {
+	for _, name := range []string{"reason", "user"} {
+		if value := c.String(name); value != "" {
+			args = append(args, "--"+name, value)
+		}
+	}
+	return args
+}
+
 // Author returns who runs a subcommand, and why.
 func Author(c *subcommand.Invocation) group.Author {
 	return group.Author{User: cmp.Or(c.String("user"), loginName()), Reason: c.String("reason")}

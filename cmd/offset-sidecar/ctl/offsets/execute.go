@@ -1,6 +1,7 @@
 package offsets
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -18,6 +19,10 @@ func (plan *Plan) Execute(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if committed.EventErr != nil && plan.options.EventLost != nil {
+		plan.options.EventLost(committed.EventErr)
+	}
+
 	skips := slices.Concat(plan.Skipped, committed.Skipped)
 	stored := committed.Stored
 
@@ -88,5 +93,5 @@ func (plan *Plan) record(ctx context.Context, done []Change) error {
 	for _, id := range slices.Sorted(maps.Keys(targets)) {
 		events = append(events, audit.Change{Group: id, Targets: targets[id]})
 	}
-	return audit.Send(ctx, plan.client, plan.options.author(), group.ResetAction, events...)
+	return audit.Send(ctx, cmp.Or(plan.options.Recorder, plan.client), plan.options.author(), group.ResetAction, events...)
 }

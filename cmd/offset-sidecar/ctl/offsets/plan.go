@@ -20,6 +20,10 @@ type Options struct {
 	ReleaseTimeout time.Duration
 	// Progress, unless it is nil, returns the function to which a step over many groups reports.
 	Progress func(step string) func(done, of int)
+	// Recorder, if set, gets the event of a change that is made at the brokers.
+	Recorder *sidecars.Client
+	// EventLost, if set, is told by [Plan.Execute] why a change has no event.
+	EventLost func(error)
 }
 
 func (o Options) progress(step string) func(done, of int) {
@@ -30,7 +34,9 @@ func (o Options) progress(step string) func(done, of int) {
 }
 
 func (o Options) author() group.Author {
-	command := map[Origin]string{FromHistory: "undo", FromGroup: "clone", FromImport: "import"}[o.Origin]
+	command := map[Origin]string{
+		FromHistory: "undo", FromGroup: "clone", FromImport: "import", FromBackfill: "backfill",
+	}[o.Origin]
 	return group.Author{User: o.User, Reason: o.Reason, Command: command}
 }
 

@@ -5,9 +5,10 @@ import (
 	"fmt"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/audit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/sidecars"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 )
 
 // PositionsAfter returns the positions at the stops of spans. It fails unless the group is stopped at their starts. A
@@ -30,8 +31,9 @@ func (s *State) PositionsAfter(spans rangefile.Ranges) (wanted []offsets.Positio
 // needsLiveSeek reports whether the group has consumers, and its sidecars can change it while those run.
 func (s *State) needsLiveSeek() bool { return s.IsCoordinated && len(s.Consumers) > 0 }
 
-// Advance moves the group across spans, if it is stopped at their starts.
-func (c *Client) Advance(ctx context.Context, spans rangefile.Ranges, author group.Author) error {
+// Advance moves the group across spans, if it is stopped at their starts. If c reads from the brokers, the event goes to
+// a sidecar on this machine that has the group.
+func (c *Client) Advance(ctx context.Context, invocation *subcommand.Invocation, spans rangefile.Ranges) error {
 	s, err := c.Read(ctx)
 	if err != nil {
 		return err
@@ -41,7 +43,16 @@ func (c *Client) Advance(ctx context.Context, spans rangefile.Ranges, author gro
 		return err
 	}
 
-	options := offsets.Options{Origin: offsets.FromBackfill, User: author.User, Reason: author.Reason, Live: s.needsLiveSeek()}
+	author := audit.Author(invocation)
+	options := offsets.Options{
+		Origin: offsets.FromBackfill, User: author.User, Reason: author.Reason, Live: s.needsLiveSeek(),
+		EventLost: func(err error) { audit.WarnIfLost(invocation, err) },
+	}
+	if local := c.connectToLocalOwner(ctx, invocation); local != nil {
+		defer local.Close()
+		options.Recorder = sidecars.New(local)
+	}
+
 	plan, err := offsets.NewPlan(ctx, sidecars.New(c.Kafka), wanted, options)
 	if err != nil {
 		return err

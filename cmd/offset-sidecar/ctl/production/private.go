@@ -49,10 +49,29 @@ func (c *Client) RefusePrivate(ctx context.Context, invocation *subcommand.Invoc
 	return nil
 }
 
+// connectToLocalOwner returns nil, unless c reads from the brokers and the local sidecar has the same group.
+func (c *Client) connectToLocalOwner(ctx context.Context, invocation *subcommand.Invocation) *remote.Kafka {
+	if c.MayBeSidecar {
+		return nil
+	}
+	local := askClientPort(ctx, invocation, c.Group)
+	if local == nil || !local.isOwned() {
+		return nil
+	}
+	if metadata, err := c.BrokerMetadata(ctx); err != nil || metadata.Cluster != local.upstream {
+		return nil
+	}
+
+	k, _ := remote.Connect(ctx, invocation.Net, "--bootstrap", local.listen, nil)
+	return k
+}
+
+func (g *localGroup) isOwned() bool { return g.report.Known && g.report.Home != sidecars.OwnerUpstream }
+
 func (g *localGroup) isPrivate() bool {
 	r := &g.report
 	isUnmirrored := r.Mode == ownership.Off.String() || r.Mode == ownership.ImportOffsets.String() || r.Denied
-	return r.Known && r.Home != sidecars.OwnerUpstream && isUnmirrored
+	return g.isOwned() && isUnmirrored
 }
 
 // askAdminPort returns nil unless a sidecar at the configured admin address knows the group.
