@@ -11,8 +11,9 @@
 //
 // Health checks must not cause an outage. /readyz depends only on the client listeners. The upstream cluster and the
 // other sidecars appear as informational checks, unless --strict-ready is set. /readyz?joined also fails until the
-// sidecar has been part of its cluster once. /livez fails only if the process is unresponsive. /livez?consumers is for
-// the application's container instead (package coordinator/liveness).
+// sidecar has been part of its cluster once, and /readyz?consumers until a client has also been a member of a group.
+// /livez fails only if the process is unresponsive. /livez?consumers is for the application's container instead (package
+// coordinator/liveness).
 //
 // The package gets its data from the callbacks in [Probe] and caches only the dashboard feeds. Each server runs one
 // goroutine until Close, plus net/http's goroutines for at most [MaxConnections] connections. At most one liveness

@@ -47,6 +47,8 @@ type Probe struct {
 	Ready func() []Check
 	// Joined returns the check that /readyz?joined adds: the sidecar has been part of its cluster.
 	Joined func() Check
+	// ConsumersJoined returns the check that /readyz?consumers adds to that: a client has been a member of a group.
+	ConsumersJoined func() Check
 	// Alive checks that the process is responsive. It may block if the process is stuck.
 	Alive func() error
 	// Consumers is the check of /livez?consumers: no consumer behind this sidecar hangs.
@@ -156,8 +158,12 @@ func (s *Server) healthHandler() http.Handler {
 	mux.HandleFunc("GET /startup", func(w http.ResponseWriter, _ *http.Request) { writeChecks(w, s.probe.Started()) })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		checks := s.probe.Ready()
-		if r.URL.Query().Has("joined") {
+		query := r.URL.Query()
+		if query.Has("joined") || query.Has("consumers") { // a container has only one readiness probe
 			checks = append(checks, s.probe.Joined())
+		}
+		if query.Has("consumers") {
+			checks = append(checks, s.probe.ConsumersJoined())
 		}
 		writeChecks(w, checks)
 	})

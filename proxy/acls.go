@@ -138,6 +138,7 @@ func (c *conn) serveChecked(q *wholeRequest, s slot) error {
 		return err
 	}
 
+	c.proxy.firstJoin.noteOutcome(q.body, outcome{response: s.response})
 	if denial, denied := check.Denial(); denied && plan.Denied != nil {
 		c.proxy.warnings.WarnLimited("denied "+c.session.client.Host, 1, "client is not authorized",
 			"client", c.client.RemoteAddr(), "client_id", c.clientOf(q.header).ID, "request", kmsg.NameForKey(s.apiKey),

@@ -121,6 +121,7 @@ func (c *conn) followRoute(q *wholeRequest, s slot) error {
 		return c.sendToAny(q.header, q.route, s, q.frame)
 	case q.route.action == refuse:
 		s.response = unsupported(q.body)
+		c.proxy.firstJoin.noteOutcome(q.body, outcome{response: s.response})
 	case c.acls != nil:
 		return c.serveChecked(q, s)
 	case q.route.action == coordinate:
@@ -148,6 +149,7 @@ func (c *conn) submit(q *wholeRequest, span *tracing.Span) *call {
 	departed := c.proxy.clients.observe(&c.registration, q.body)
 	c.proxy.reportGone(departed)
 	c.proxy.clients.noteMember(c.registration.key, c.session.client.Session, q.body)
+	c.proxy.firstJoin.noteRequest(q.body)
 
 	frame := translateRequest(q.header, q.body, q.frame[4:])
 	return c.session.submit(q.body, frame, q.header.ClientID, q.admittedBytes, span)

@@ -117,7 +117,8 @@
 //	topics               topic, topiccache, topiclist, byname
 //	group requests       session, call, calltimeout, delivery, admission, parked, joinbackoff, backend, ask, view
 //	other sidecars       forward, link, linkpause, stream, peers, peerconns, peerio
-//	our own members      clients, members, ownmember, departures, leave, silence, memberprogress, consumerprogress
+//	our own members      clients, members, ownmember, departures, leave, silence, memberprogress, consumerprogress,
+//	                     firstjoin
 //	live seeks           watches, reads
 //	transactions         transactions, txnturns
 //	logins               login, lentlogin, acls

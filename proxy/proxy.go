@@ -153,6 +153,7 @@ type Proxy struct {
 	admission    admission // of group requests that have been decoded but not yet answered
 	responses    admission // of large responses that are in memory
 	clients      clientRegistry
+	firstJoin    firstJoin
 	leaveMu      slowlock.Mutex // held while members are removed (leave.go)
 	txnTurns     txnTurns
 	gaps         gapDetector

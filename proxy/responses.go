@@ -284,6 +284,7 @@ func (c *conn) respondFromCoordinator(s *slot) error {
 	}
 
 	c.proxy.clients.noteResponse(s.call.request)
+	c.proxy.firstJoin.noteOutcome(s.call.request, result)
 	c.proxy.traceOutcome(s, result)
 	if result.response == nil {
 		c.bufferFrame(result.frame)

@@ -46,7 +46,9 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 
 	j.readProtocols()
 	if s.controls[req.Group].refusesJoin(j) {
-		s.failJoin(j.call, req.MemberID, errLoading)
+		resp := joinError(req.Version, req.MemberID, errLoading)
+		api.MarkPaused(resp)
+		s.respond(j.call.call, resp)
 		return
 	}
 

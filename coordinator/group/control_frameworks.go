@@ -45,15 +45,26 @@ func (c *control) removeAllMembers(s *State, action Action) {
 // empty group would take it for an administrator's, and let it replace a seek. c may be nil.
 func (c *control) fencesCommit(from *Client) bool { return c != nil && c.fenced[from.ID] }
 
-// refusesJoin reports whether a join must be refused. A member that checks its assignment is kept out while the group
-// has any pause. c may be nil.
+// refusesJoin reports whether a pause, and nothing else, refuses a join. A member that checks its assignment is kept out
+// while the group has any pause. c may be nil.
 func (c *control) refusesJoin(j *joinRequest) bool {
-	if c == nil || len(c.Pauses) == 0 {
+	if c == nil || len(c.Pauses) == 0 || conflictsWithMembers(c.group.machine(), j) {
 		return false
 	}
 	return slices.ContainsFunc(j.protocols, func(p protocol) bool {
 		return quirks.FrameworkWithAssignor(p.name).ChecksAssignment
 	})
+}
+
+// conflictsWithMembers reports whether a join has no protocol in common with a group's members.
+func conflictsWithMembers(m machine, j *joinRequest) bool {
+	switch g := m.(type) {
+	case *classicGroup:
+		return !g.supports(j.ProtocolType, j.protocols)
+	case *consumerGroup:
+		return len(g.byID) > 0 && !g.supports(j)
+	}
+	return false
 }
 
 // isChangelog reports whether the group's framework keeps its state in a topic. No command withholds such a topic, or

@@ -289,6 +289,10 @@ func TestChartRendersForOtherPlatforms(t *testing.T) {
 		{"", "/livez?consumers", false},
 		{"--set livenessProbe=null", "/livez?consumers", false}, // as after 'helm upgrade --reuse-values'
 		{"--set livenessProbe.enabled=true", "/livez?consumers", true},
+		{"", "/readyz?consumers", false},
+		{"--set consumerReadiness=true -s templates/injection.yaml", "/readyz?consumers", true},
+		{"--set consumerReadiness=true -s templates/injection.yaml", "POD_UID", true},
+		{"--set consumerReadiness=true -s templates/anchors.yaml", "/readyz?consumers", false},
 	} {
 		out, err := exec.Command("helm", append([]string{"template", "orders", examples + "/chart",
 			"--set", "upstream=kafka:9092,image=i,rewire.literal=true,anchors.enabled=true,networkPolicy.defaultDeny=ingress,joinTokenSecret=token"},

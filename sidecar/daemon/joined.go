@@ -186,10 +186,11 @@ func (s *Sidecar) setJoined() {
 	s.joined.Store(true)
 }
 
-// openJoined restores the state of /readyz?joined.
+// openJoined restores the state of /readyz?joined and /readyz?consumers.
 func (s *Sidecar) openJoined() error {
 	value, _ := s.node().Local().Get(joinedKey) // after an error, the sidecar only has to join again
-	s.joined.Store(string(value) == s.joinedValue())
+	s.consumers.hadPassed = s.hadConsumersPassed()
+	s.joined.Store(string(value) == s.joinedValue() || s.consumers.hadPassed)
 	if len(s.config.Peers.Join) > 0 && !s.joined.Load() {
 		s.start(s.logJoining)
 	}

@@ -80,8 +80,9 @@ type Sidecar struct {
 	closeOnce     sync.Once
 	openedAt      time.Time
 	draining      atomic.Bool
-	stopsLast     atomic.Bool  // it was still active after the drain; never set with --gossip off
-	joined        atomic.Bool  // it has been part of its cluster
+	stopsLast     atomic.Bool // it was still active after the drain; never set with --gossip off
+	joined        atomic.Bool // it has been part of its cluster
+	consumers     consumersReadiness
 	lastStepDown  atomic.Int64 // time of the last request to step down, in Unix nanoseconds
 	drainDeadline atomic.Int64 // end of --max-drain, in Unix nanoseconds
 	closeErr      error        // error from closing the store

@@ -42,6 +42,7 @@ type PeersConfig struct {
 	Zone, Machine   string
 	Revision        string
 	Pod             string // $POD_NAME
+	PodUID          string // $POD_UID
 	Spot            bool
 
 	CertFile, KeyFile, CAFile string
@@ -56,6 +57,9 @@ type PeersConfig struct {
 // mutualTLS reports whether the peer port is configured with certificates.
 func (p *PeersConfig) mutualTLS() bool { return p.CertFile != "" && p.KeyFile != "" && p.CAFile != "" }
 
+// PodIdentity returns all that the environment has to tell this pod from another.
+func (p *PeersConfig) PodIdentity() string { return p.Pod + "," + p.PodUID + "," + p.podIP }
+
 // IsSet reports whether the named setting was set explicitly.
 func (c *Config) IsSet(name string) bool {
 	o, ok := c.Origins[name]
@@ -69,6 +73,7 @@ func (c *Config) ResolvePeers(lookup func(string) (string, bool)) error {
 		p.podIP = ip
 	}
 	p.Pod, _ = lookup("POD_NAME")
+	p.PodUID, _ = lookup("POD_UID")
 	if p.Machine == "" {
 		if name, ok := lookup("NODE_NAME"); ok && parseTag(&p.Machine, name) == nil {
 			p.Machine = name

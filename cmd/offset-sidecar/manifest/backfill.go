@@ -270,7 +270,9 @@ func (j *backfillJob) addFlag(name, value string) {
 // noteIgnoredFlags names the flags that apply only to an ordinary sidecar. They are accepted, so that --backfill can be
 // added to the command that generates the workload.
 func (j *backfillJob) noteIgnoredFlags(c *subcommand.Invocation) {
-	ignored := []string{"liveness-probe", "spread", "disruption-budget", "network-policy", "default-deny"}
+	ignored := []string{
+		"liveness-probe", "consumer-readiness", "spread", "disruption-budget", "network-policy", "default-deny",
+	}
 	used := slices.Concat(workerSettings, []string{"upstream", "upstream-config", "listen"})
 	for _, s := range settings.All {
 		if !slices.Contains(used, s.Name) {

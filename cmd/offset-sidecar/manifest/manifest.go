@@ -66,6 +66,8 @@ func Command(p *subcommand.Program) *cli.Command {
 		&cli.StringFlag{Name: "limits", Usage: "limits on the sidecar's `RESOURCES`, as in cpu=1,memory=256Mi"},
 		&cli.BoolFlag{Name: "liveness-probe",
 			Usage: "add a liveness probe that restarts a stalled consumer, to application containers that have none"},
+		&cli.BoolFlag{Name: "consumer-readiness", Usage: "keep a new pod unready until a consumer in it has joined " +
+			"its group, which stops a broken rollout; not for consumers that use assign()"},
 		&cli.BoolFlag{Name: "ipv6-only",
 			Usage: "for pods without an IPv4 address: give the application localhost instead of 127.0.0.1"},
 		&cli.BoolFlag{Name: "spread", Usage: "spread the pods across nodes, unless they have spread constraints"},

@@ -33,6 +33,7 @@ type workload struct {
 	Expect     int             // --bootstrap-expect
 	Ordered    bool            // whether bootstrapping needs pods that start only after this one is ready
 	Strict     bool            // --strict-ready, with which a postStart hook would wait for the upstream cluster
+	AwaitsJoin bool            // --consumer-readiness
 	Revision   string          // label that holds the pod's revision
 	Token      string          // join token for the Secret; "" if the user creates the Secret
 	Ports      map[string]int  // the sidecar's ports, by flag name
@@ -82,6 +83,7 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 	w.Full = c.Bool("full")
 	w.Component = c.String("component") != ""
 	w.addsProbe = c.Bool("liveness-probe")
+	w.AwaitsJoin = c.Bool("consumer-readiness")
 	w.Policy = deny != ""
 	w.Spread = c.Bool("spread") && nodeAt(w.spec(), "topologySpreadConstraints") == nil
 	hasScale := w.Kind == "Deployment" || w.Kind == "StatefulSet" || w.Kind == "Rollout"
@@ -116,6 +118,9 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 		return fmt.Errorf("the workload's name %q or --share-sidecars %q is not a Kubernetes name", w.Name, w.Shared)
 	case !slices.Contains([]string{"", "none", "ingress", "egress", "both"}, deny):
 		return fmt.Errorf("--default-deny %s: expected none, ingress, egress or both", deny)
+	case w.AwaitsJoin && w.Ordered:
+		return fmt.Errorf("with --consumer-readiness, the first pod of %s would wait for %d sidecars, and the others for "+
+			"that pod: set podManagementPolicy: Parallel, or remove --bootstrap-expect", w, w.Expect)
 	case !w.AddsObjects() && (w.Policy || c.Bool("network-policy") || c.Bool("disruption-budget")):
 		return fmt.Errorf("a patch cannot hold a NetworkPolicy or a PodDisruptionBudget: add --full")
 	}

@@ -118,6 +118,20 @@ func TestReadinessDoesNotBlockOrderedBootstrap(t *testing.T) {
 	}
 }
 
+func TestConsumerReadinessIsOptIn(t *testing.T) {
+	if out := generate(t, bare); strings.Contains(out, "?consumers") || strings.Contains(out, "POD_UID") {
+		t.Errorf("without the flag:\n%s", out)
+	}
+	for _, flags := range [][]string{nil, {"--role", "client", "--join", "anchors"}} {
+		out := generate(t, bare, append(flags, "--consumer-readiness")...)
+		probe := objects(t, out)["Deployment web"].at("spec", "template", "spec", "initContainers", 0, "readinessProbe")
+		expect(t, probe, "map[httpGet:map[path:/readyz?consumers port:19090] periodSeconds:1 timeoutSeconds:5]")
+		if !strings.Contains(out, "metadata.uid") {
+			t.Errorf("with %v, the sidecar cannot tell its pod from the previous one:\n%s", flags, out)
+		}
+	}
+}
+
 // With --strict-ready, 'wait' would keep the application from starting during an upstream outage.
 func TestStrictReadinessDoesNotDelayTheApplication(t *testing.T) {
 	for _, in := range []string{bare, job("")} {

@@ -34,6 +34,7 @@ func main() {
 	onTerm := flag.String("on-term", "leave", "what to do on SIGTERM: leave, exit, fail or ignore")
 	crashAfter := flag.Int("crash-after", 0, "exit with 1, without a commit, after this many records; 0 means never")
 	isFixed := flag.Bool("fixed-brokers", false, "ignore the variable, as if the brokers' address were in the image")
+	usesRange := flag.Bool("range", false, "use the range assignor, which the default one cannot share a group with")
 	flag.Parse()
 	log.SetFlags(log.Ltime | log.Lmicroseconds)
 	log.SetOutput(os.Stdout)
@@ -50,7 +51,12 @@ func main() {
 	if *isFixed {
 		brokers = "kafka.default:9092"
 	}
+	balancer := kgo.CooperativeStickyBalancer()
+	if *usesRange {
+		balancer = kgo.RangeBalancer()
+	}
 	client, err := kgo.NewClient(append(login,
+		kgo.Balancers(balancer),
 		kgo.SeedBrokers(strings.Split(brokers, ",")...),
 		kgo.ClientID(pod),
 		kgo.ConsumerGroup(*group),

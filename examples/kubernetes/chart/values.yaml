@@ -49,6 +49,10 @@ rewire:
 livenessProbe:
   enabled: false
 
+# Keeps a new pod unready until a consumer in it has joined its group, which stops a broken rollout. A pod without a
+# consumer, or whose consumers use assign(), would never be ready, and an unready pod gets no traffic from its Services.
+consumerReadiness: false
+
 # 0 lets the upstream cluster elect the sidecar that bootstraps (--bootstrap-arbiter upstream, --auto-recover), which
 # needs the ACLs in docs/guides/security.md#required-acls. Otherwise, this many pods must start at once, and none is
 # ready before then: scale a running workload to zero first, and give a StatefulSet podManagementPolicy: Parallel.

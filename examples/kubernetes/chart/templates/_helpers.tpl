@@ -26,6 +26,7 @@ offset-sidecar.{{ .Release.Namespace }}.{{ .Release.Name }}
 {{/* The container of an injected sidecar or, with .anchor, of an anchor. It matches 'offset-sidecar manifest'. */}}
 {{- define "sidecar.container" -}}
 {{- $ports := .Values.ports }}
+{{- $awaitsJoin := and .Values.consumerReadiness (not .anchor) }}
 {{- $stores := or .anchor (not .Values.anchors.enabled) -}}
 name: offset-sidecar
 image: {{ .Values.image | quote }}
@@ -84,6 +85,10 @@ env:
   {{- end }}
   - name: POD_NAME
     valueFrom: {fieldRef: {fieldPath: metadata.name}}
+  {{- if $awaitsJoin }}
+  - name: POD_UID
+    valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+  {{- end }}
   - name: OFFSET_SIDECAR_NAMESPACE
     valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
   - name: OFFSET_SIDECAR_KUBERNETES_CA
@@ -115,7 +120,7 @@ livenessProbe:
   httpGet: {path: /livez, port: {{ $ports.http }}}
   timeoutSeconds: 5
 readinessProbe:
-  httpGet: {path: "/readyz?joined", port: {{ $ports.http }}}
+  httpGet: {path: "/readyz?{{ if $awaitsJoin }}consumers{{ else }}joined{{ end }}", port: {{ $ports.http }}}
   periodSeconds: 1
   timeoutSeconds: 5
 {{- if or $stores (not $probed) }}
