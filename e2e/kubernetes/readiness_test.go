@@ -93,7 +93,8 @@ func TestLosingTwoCanariesAtOnceCostsNoQuorum(t *testing.T) {
 	addCanaries := func() {
 		for _, zone := range []string{"b", "c"} {
 			canary := a.deploymentOf(a.name+"-"+zone, "app: "+a.name+", track: "+zone, 1, "-session-timeout=6s")
-			a.apply(a.manifest(current, canary, "--share-sidecars", a.name, "--consumer-readiness", "--zone", zone))
+			canary = a.manifest(current, canary, "--share-sidecars", a.name, "--consumer-readiness")
+			a.apply(strings.Replace(canary, "--data-dir=/data", "--data-dir=/data\n            - --zone="+zone, 1))
 		}
 		a.waitForPods(5, pod.ready)
 		time.Sleep(25 * time.Second) // a vote moves after 10s, and a second one must not
