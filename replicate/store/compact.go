@@ -300,7 +300,7 @@ func (c *compactRun) addBlock(key, value []byte) error {
 		keep, tombstone := c.keep(r)
 		if keep {
 			c.kept = append(c.kept, *r)
-			c.batchBytes += len(r.Key) + len(r.Value) + 8
+			c.batchBytes += historySize(&r.Record)
 			return true
 		}
 		c.removed++

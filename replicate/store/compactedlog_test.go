@@ -257,7 +257,7 @@ func TestCompactionKeepsNewestRecordsAndOffsets(t *testing.T) {
 func TestFlushOfDistinctKeysFitsItsTransactions(t *testing.T) {
 	for _, size := range []int{0, 30, 1000, maxInlineValueBytes} {
 		r := openTest(t, "")
-		count := 2 * flushTxnBytes / (size + 100)
+		count := flushTxnBytes / (size + 100)
 		for i := range count {
 			if key := fmt.Sprint(i); size == 0 {
 				r.apply(tombstone(0, key))

@@ -23,8 +23,9 @@
 //
 // Applied records first go to an in-memory tail. It is flushed to the compacted log every 5 seconds or 8 MiB, before a
 // snapshot, and on Close. Each flush transaction writes whole entries together with the applied State, so a crash never
-// leaves a partial entry: the rest is replayed from the raft log and gets the same offsets. A flush drops no record
-// of a public partition, so a replica that catches up has the same history as one that has followed all along.
+// leaves a partial entry: the rest is replayed from the raft log and gets the same offsets. A flush drops only
+// records that a compaction pass would drop at once (climb.go), so a replica that catches up has the same history as one
+// that has followed all along.
 //
 // Offsets count from 0 in each partition, in the order of Append, and are the same on every replica. Partition -1 is
 // private and has no offsets. Compaction removes superseded records after 10 minutes or beyond 4 MiB (see [RecordTimeFunc] for

@@ -26,7 +26,7 @@ const day = 24 * time.Hour
 
 // retentionLevels lists the retention policies from finest to coarsest. A pass uses the first one that fits
 // historyBytes. Each interval is a multiple of the shorter ones, so the first record of an interval still exists when
-// it ages into a coarser rule or a coarser level is chosen.
+// it ages into a coarser rule or a coarser level is chosen. See also climbInterval.
 var retentionLevels = [][]retentionRule{
 	{{historyAge, 0}, {day, time.Minute}, {30 * day, time.Hour}},
 	{{historyAge, 10 * time.Second}, {day, time.Minute}, {30 * day, time.Hour}},
@@ -168,6 +168,9 @@ func intervalAt(rules []retentionRule, age time.Duration) (int64, bool) {
 	return 0, false
 }
 
+// historySize estimates the size of a record in a block.
+func historySize(r *Record) int { return len(r.Key) + len(r.Value) + 8 }
+
 // chooseRetention returns the finest retention level whose history fits historyBytes. It reads the whole log, so it is
 // called only when the superseded records exceed that size.
 func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (level int, err error) {
@@ -184,7 +187,7 @@ func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (lev
 						levels := run.levelsKeeping(r, p)
 						for n := range bytes {
 							if levels.has(n) {
-								bytes[n] += int64(len(r.Key) + len(r.Value) + 8)
+								bytes[n] += int64(historySize(&r.Record))
 							}
 						}
 					}

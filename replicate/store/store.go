@@ -24,9 +24,9 @@ const (
 	flushInterval = 5 * time.Second
 	maxTailBytes  = 16 << 20 // tail size above which Append blocks
 
-	// flushTxnBytes limits the records in one transaction of a flush. Each transaction writes the newest record of its keys
-	// a second time, so larger ones write less in all. Twice this must fit into badger's limit, 15% of a memtable.
-	flushTxnBytes = badgerdb.MemTableBytes / 16
+	// flushTxnBytes limits one transaction of a flush: its records, and the newest record of each key a second time. So
+	// larger ones write less in all. Badger's limit is 15% of a memtable.
+	flushTxnBytes = badgerdb.MemTableBytes / 8
 
 	maintenanceInterval = time.Second
 	// ballastTicks is the number of maintenance ticks between attempts to recreate a deleted ballast file.
@@ -69,8 +69,9 @@ type Store struct {
 	followFunc func(Stored) // see Follow
 
 	// flushMu serializes the writers of the compacted log: flush, compaction and restore.
-	flushMu   sync.Mutex
-	restoreMu sync.RWMutex // write-locked while a restore replaces the compacted log
+	flushMu     sync.Mutex
+	lastClimbed climbedBytes // of the last transaction of a flush; guarded by flushMu
+	restoreMu   sync.RWMutex // write-locked while a restore replaces the compacted log
 
 	compactor   compactor
 	flushSignal chan struct{}
