@@ -77,6 +77,13 @@ func crashApply(s *Store, index uint64) error {
 	})
 }
 
+// stopIdleCompactors stops badger's compactors at once, unless they have work.
+func (s *Store) stopIdleCompactors() {
+	for range badgerdb.IdleChecks + 1 {
+		s.checkDBCompactors()
+	}
+}
+
 // crashChild uses the store as raft does, until it is killed or gets an error.
 func crashChild(dir, progress string) error {
 	out, err := os.Create(progress)
@@ -90,6 +97,7 @@ func crashChild(dir, progress string) error {
 	}
 	var p ackedState
 	for step := uint64(1); err == nil; step++ {
+		s.stopIdleCompactors()
 		var logs []*raft.Log
 		for range 1 + rand.IntN(40) {
 			logs = append(logs, crashEntry(p.last+1+uint64(len(logs))))

@@ -77,6 +77,7 @@ func diskChild(dir string) error {
 			return nil
 		default:
 		}
+		s.stopIdleCompactors()
 		err := s.RaftLog().StoreLogs(entries(1, index+1, index+10, 8<<10))
 		switch {
 		case errors.Is(err, ErrNoSpace):

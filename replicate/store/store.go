@@ -49,6 +49,7 @@ type Store struct {
 	// nearFileLimit is set while a compaction could exceed Options.Files.
 	nearFileLimit atomic.Bool
 	gate          dbGate // tracks the users of db
+	dbCompactors  *badgerdb.Compactors
 
 	abandoned       atomic.Bool
 	shutdownStarted atomic.Bool
@@ -143,6 +144,7 @@ func (s *Store) open() error {
 		return s.openError(err)
 	}
 	s.db = db
+	s.dbCompactors = badgerdb.ControlCompactors(db)
 	if err := s.load(); err != nil {
 		if cerr := s.closeDatabase(); cerr != nil {
 			s.log.Warn("failed to close the database", "dir", s.opt.Dir, "err", cerr)
@@ -293,6 +295,7 @@ func (s *Store) update(fill func(*badger.Txn) error) error {
 	if err := fill(txn); err != nil {
 		return err
 	}
+	s.dbCompactors.BeforeWrite()
 	if err := txn.Commit(); err != nil {
 		// After a failed sync the state on disk is unknown. And if badger could not create a memtable, its next write
 		// exits the process (ensureRoomForWrite).
@@ -336,7 +339,7 @@ func (s *Store) fatal(err error) {
 }
 
 // maintenanceLoop does the periodic work until BeginClose: it flushes the tail, updates the watermark, creates the ballast
-// and the journal, and checks the open-file limit.
+// and the journal, and checks the open-file limit and badger's compactors.
 func (s *Store) maintenanceLoop() {
 	tick := time.NewTicker(maintenanceInterval)
 	defer tick.Stop()
@@ -355,6 +358,7 @@ func (s *Store) maintenanceLoop() {
 			}
 			ticks++
 			s.checkFileLimit()
+			s.checkDBCompactors()
 			if err := s.openJournal(); err != nil {
 				s.log.Info("failed to create the journal", "err", err,
 					"hint", "commits are slower until the sidecar is restarted")
@@ -369,6 +373,15 @@ func (s *Store) maintenanceLoop() {
 				"hint", "they are still in the raft log, and the flush will be retried")
 		}
 	}
+}
+
+// checkDBCompactors stops badger's compactors if they have long been idle, and starts them if they have work.
+func (s *Store) checkDBCompactors() {
+	if s.gate.enter() != nil {
+		return
+	}
+	defer s.gate.leave()
+	s.dbCompactors.Check(!s.BlockedOnDisk())
 }
 
 // Close flushes the tail, writes the watermark and closes the database. Raft must have stopped.
@@ -422,6 +435,7 @@ func (s *Store) closeDatabase() error {
 	closed := make(chan error, 1)
 	go func() {
 		s.gate.active.Wait()
+		s.dbCompactors.Start()
 		closed <- s.db.Close()
 	}()
 	poll := time.NewTicker(maxBlockedTime / 2)

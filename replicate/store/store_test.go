@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/options"
@@ -395,3 +397,26 @@ func TestCloseAbandonsDatabaseOnFullDisk(t *testing.T) {
 }
 
 const enoughToOpen = 30 << 20
+
+func TestIdleStoreStopsCompactorsUntilItHasANewTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := openTest(t, "")
+		r.apply(rec(0, "key", "a light load makes no table"))
+		time.Sleep((badgerdb.IdleChecks + 1) * maintenanceInterval)
+		if !r.dbCompactors.Stopped() {
+			t.Fatal("the compactors of an idle store still run")
+		}
+
+		// These writes bypass BeforeWrite, and so only the maintenance loop can notice their table.
+		value := make([]byte, 512<<10)
+		for n := range 2 * badgerdb.MemTableBytes / len(value) {
+			if err := r.db.Update(func(txn *badger.Txn) error { return txn.Set(localKey(fmt.Sprint(n)), value) }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(2 * maintenanceInterval)
+		if r.dbCompactors.Stopped() {
+			t.Error("the compactors are still stopped after a new table")
+		}
+	})
+}

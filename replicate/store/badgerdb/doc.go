@@ -45,6 +45,15 @@
 //
 // Test: TestTableBuildersAreFreed.
 //
+// # Stopping idle compactors (go:linkname)
+//
+// Badger's two compactors each wake up every 50 ms, which is half of what an idle forwarder costs, and no option changes
+// that. [Compactors] calls the two private methods with which badger itself stops and starts them. If they are renamed,
+// the program does not link.
+//
+// Tests: TestStoppedCompactorsStartBeforeWritesStall, TestIdleStoreStopsCompactorsUntilItHasANewTable (store). The crash
+// and full-disk tests (store) stop them whenever that is allowed.
+//
 // # Staying below the open-file limit
 //
 // A compaction that cannot create a table loses its records. Tables are larger when the limit is low, and
