@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
+	"github.com/offset-sidecar/offset-sidecar/internal/pace"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -73,7 +74,7 @@ func (m *Machine) Fetch(now time.Time, req *kmsg.FetchRequest) *Fetch {
 	// Without a rack, the leader responds (KIP-392). A follower's OFFSET_OUT_OF_RANGE would not mean that records are gone.
 	req.Rack = ""
 	req.MinBytes = min(req.MinBytes, 1)
-	req.MaxBytes = min(req.MaxBytes, maxFetchBytes)
+	req.MaxBytes = min(req.MaxBytes, pace.MaxFetchBytes)
 	if len(fetch.offsets) > 0 {
 		req.MaxBytes = min(req.MaxBytes, m.limiter.fetchBytes(fetch.room))
 	}
@@ -172,8 +173,8 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 		}
 	}
 
-	// Several fetches can be under way before the first record.
-	isHeld := m.holdsSecondRecord()
+	// Several fetches can be under way before the first record, or when the rate allows only one more.
+	isHeld := m.holdsSecondRecord() || m.limiter.debt(now) > 0
 	if isHeld {
 		fetch.room = 0
 	} else if m.measuresIdle() {
@@ -189,7 +190,7 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 				m.checkLog(c, at.sent, p)
 				m.deliverPartition(now, fetch, c, at.sent, p)
 				if (m.task.IsByKey() || isHeld) && len(p.RecordBatches) == 0 {
-					hideLogEnd(resp, p, at.asked)
+					quirks.HideLogEnd(resp, p, at.asked)
 				}
 			}
 			if m.phase.IsFinal() {
@@ -207,7 +208,7 @@ func (m *Machine) Deliver(now time.Time, fetch *Fetch, resp *kmsg.FetchResponse)
 	if size > 0 || fetch.hasScanned || !isFiltered {
 		return 0
 	}
-	if debt := m.limiter.debt(fetch.sentAt); debt > 0 {
+	if debt := m.limiter.debt(now); debt > 0 {
 		return min(debt, emptyDelay)
 	}
 	delay := emptyDelay
@@ -271,7 +272,7 @@ func (m *Machine) deliverOffsets(
 			stop = math.MaxInt64
 		}
 
-		if recordsIn(b, first, stop) > fetch.room {
+		if b.RecordsIn(first, stop) > fetch.room {
 			// Only the first batch is cut for its size. Any other is the first of the next response.
 			if kept > 0 || fetch.room <= 0 {
 				break
@@ -295,18 +296,6 @@ func (m *Machine) deliverOffsets(
 		offset = max(offset, b.Last+1)
 	}
 	p.RecordBatches = append(p.RecordBatches[:kept:kept], final...)
-}
-
-// recordsIn returns at most how many records a consumer receives of a batch, from the offset first up to stop.
-func recordsIn(b batch.Batch, first, stop int64) int64 {
-	if b.IsMarker || b.IsAborted {
-		return 0
-	}
-	offsets := max(0, min(b.Last+1, stop)-first)
-	if b.IsLegacy {
-		return offsets
-	}
-	return min(offsets, b.Count())
 }
 
 // cutToFit returns a batch with the records at some number of offsets from first on, or else with the next one
@@ -364,7 +353,7 @@ func (m *Machine) deliverBatch(now time.Time, fetch *Fetch, c *cursor, b batch.B
 	}
 
 	if b.Last >= c.next && !c.isDelivered {
-		m.progressAt = latest(now, m.limiter.paidAt)
+		m.progressAt = now.Add(m.limiter.debt(now))
 	}
 	c.hole.to = b.Last + 1
 	c.next = max(c.next, b.Last+1)
@@ -372,7 +361,7 @@ func (m *Machine) deliverBatch(now time.Time, fetch *Fetch, c *cursor, b batch.B
 }
 
 func (m *Machine) chargeBatch(now time.Time, fetch *Fetch, b batch.Batch, first int64) {
-	records := recordsIn(b, first, math.MaxInt64)
+	records := b.RecordsIn(first, math.MaxInt64)
 	fetch.room -= records
 	m.limiter.recordBytes = int64(len(b.Bytes()))/max(1, records, b.Count()) + 1
 	m.charge(now, fetch, records)
@@ -407,15 +396,7 @@ func (e emptyPartition) addTo(resp *kmsg.FetchResponse) {
 	p.Partition = e.partition
 	p.HighWatermark = e.end
 	p.LastStableOffset = e.lastStable
-	hideLogEnd(resp, &p, e.offset)
+	quirks.HideLogEnd(resp, &p, e.offset)
 	p.RecordBatches = []byte{}
 	resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)
-}
-
-// hideLogEnd lets the log of a partition without records end at the offset in the request, if the client needs that.
-func hideLogEnd(resp *kmsg.FetchResponse, p *kmsg.FetchResponseTopicPartition, offset int64) {
-	if quirks.ExpectsRecordsBeforeEnd(resp) {
-		p.HighWatermark = offset
-		p.LastStableOffset = offset
-	}
 }

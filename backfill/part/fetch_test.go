@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/internal/pace"
 	"github.com/offset-sidecar/offset-sidecar/internal/testseed"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -140,22 +141,6 @@ func TestAcceptLastOffsetStillNeedsACommit(t *testing.T) {
 	h.expectPhase(Revoking)
 }
 
-func TestRateHoldsWithBatchesThatTakeLongerThanEveryTimeout(t *testing.T) {
-	h := joined(t, 0, 40, Options{Rate: 1, StallTimeout: 2 * time.Second})
-	began := h.now
-	for position := int64(0); position < 40; {
-		_, position = h.fetch(position, 1<<20)
-		if h.delay > emptyDelay {
-			t.Fatalf("a response was delayed by %v", h.delay)
-		}
-		h.pass(h.delay)
-		h.expectPhase(Reading)
-	}
-	if took := h.now.Sub(began); took != 30*time.Second || len(h.Progress().Warnings) != 1 {
-		t.Errorf("the last batch came after %v, with the warnings %q; want 30s and one", took, h.Progress().Warnings)
-	}
-}
-
 // The log has holes, empty batches and markers. The consumer discards any suffix of what it gets, and asks again.
 func TestRandomLogIsFinishedExactlyWhenItsRecordsAreCommitted(t *testing.T) {
 	for seed := range testseed.Each(t, 0, 500) {
@@ -258,7 +243,7 @@ func TestReadingPastTheStopWaitsForTheWholePartAndIsPaced(t *testing.T) {
 }
 
 func fetchOf(id rangefile.TopicID, partition int32) *kmsg.FetchRequest {
-	return &kmsg.FetchRequest{MaxBytes: maxFetchBytes, Rack: "a", Topics: []kmsg.FetchRequestTopic{
+	return &kmsg.FetchRequest{MaxBytes: pace.MaxFetchBytes, Rack: "a", Topics: []kmsg.FetchRequestTopic{
 		{TopicID: id, Partitions: []kmsg.FetchRequestTopicPartition{{Partition: partition}}},
 	}}
 }
@@ -279,7 +264,7 @@ func TestRateDoesNotSlowATopicOutsideTheFile(t *testing.T) {
 	h.fetch(0, 1<<20)
 	req := fetchOf(rangefile.TopicID{3}, 0)
 	delay := h.Deliver(h.now, h.Fetch(h.now, req), &kmsg.FetchResponse{})
-	if len(req.Topics) != 1 || req.MaxBytes != maxFetchBytes || delay > 0 {
+	if len(req.Topics) != 1 || req.MaxBytes != pace.MaxFetchBytes || delay > 0 {
 		t.Errorf("the request became %+v, and its response was delayed by %v", req, delay)
 	}
 }

@@ -90,7 +90,7 @@ func (m *Machine) deliverKeys(now time.Time, fetch *Fetch, c *cursor, offset int
 		m.charge(now, fetch, s.records)
 	}
 	if s.next > c.next && !c.isDelivered {
-		m.progressAt = latest(now, m.limiter.paidAt)
+		m.progressAt = now.Add(m.limiter.debt(now))
 	}
 	fetch.hasScanned = fetch.hasScanned || s.next > offset
 	c.hole.to = s.next

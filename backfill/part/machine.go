@@ -149,7 +149,7 @@ func New(task Task, options Options, decoder *batch.Decoder) *Machine {
 		byPartition: map[group.Partition]*cursor{},
 		topicNames:  map[rangefile.TopicID]string{},
 		fileTopics:  map[string]bool{},
-		limiter:     limiter{rate: options.Rate},
+		limiter:     newLimiter(options.Rate),
 		phase:       Joining,
 		holders:     map[string]bool{},
 		leavers:     map[string]bool{},

@@ -3,15 +3,13 @@ package part
 import (
 	"slices"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/pace"
 )
 
 const (
-	// maxFetchBytes limits a response, which the proxy has to buffer. A broker exceeds it for a single batch.
-	maxFetchBytes = 1 << 20
 	// smallResponse is the number of records in a response. Some clients commit only once they have processed it all.
 	smallResponse = 500
-	// rateStep is how much of the rate one response should use, and how much unused rate is kept.
-	rateStep = 500 * time.Millisecond
 	// maxQuietBurst is how much of the rate one batch may use without a warning.
 	maxQuietBurst = 5 * time.Second
 )
@@ -19,7 +17,7 @@ const (
 // limiter spaces out deliveries: no more records are fetched until the earlier ones are paid for.
 type limiter struct {
 	rate        int // records per second; 0 means no limit
-	paidAt      time.Time
+	bucket      pace.Bucket
 	recordBytes int64 // fetched for each delivered record, in the latest batch or scan
 
 	// The records that were delivered in the second from secondAt on, and in the one before.
@@ -27,13 +25,23 @@ type limiter struct {
 	thisSecond, lastSecond int64
 }
 
+func newLimiter(rate int) limiter {
+	l := limiter{rate: rate}
+	l.bucket.SetRate(time.Time{}, float64(rate))
+	return l
+}
+
 // responseRecords returns the most records in the next response. A client that takes thousands a second gets a tenth of
 // a second's worth, because round trips would slow it down.
 func (l *limiter) responseRecords(now time.Time) int64 {
-	if now.Sub(l.secondAt) >= 2*time.Second {
-		return smallResponse
+	records := int64(smallResponse)
+	if now.Sub(l.secondAt) < 2*time.Second {
+		records = max(records, l.thisSecond/10, l.lastSecond/10)
 	}
-	return max(smallResponse, l.thisSecond/10, l.lastSecond/10)
+	if l.rate > 0 {
+		records = min(records, l.bucket.Step())
+	}
+	return records
 }
 
 // count adds delivered records to the current second.
@@ -47,7 +55,12 @@ func (l *limiter) count(now time.Time, records int64) {
 }
 
 // debt returns the time until more records may be fetched.
-func (l *limiter) debt(now time.Time) time.Duration { return max(0, l.paidAt.Sub(now)) }
+func (l *limiter) debt(now time.Time) time.Duration {
+	if l.rate == 0 {
+		return 0
+	}
+	return l.bucket.Debt(now)
+}
 
 // charge accounts for delivered records, and returns how long they take to pay for.
 func (l *limiter) charge(now time.Time, records int64) time.Duration {
@@ -55,24 +68,16 @@ func (l *limiter) charge(now time.Time, records int64) time.Duration {
 	if l.rate == 0 {
 		return 0
 	}
-	if l.paidAt.IsZero() {
-		l.paidAt = now
-	}
-	cost := time.Duration(records) * time.Second / time.Duration(l.rate)
-	l.paidAt = latest(l.paidAt, now.Add(-rateStep)).Add(cost)
-	return cost
+	l.bucket.Charge(now, records)
+	return time.Duration(records) * time.Second / time.Duration(l.rate)
 }
 
-// fetchBytes returns how much to ask a broker for, to get some records. With a rate, that is a single batch until the
-// size of records is known.
+// fetchBytes returns how much to ask a broker for, to get some records.
 func (l *limiter) fetchBytes(records int64) int32 {
-	wanted := float64(records)
-	if l.rate > 0 {
-		wanted = min(wanted, float64(l.rate)*rateStep.Seconds())
-	} else if l.recordBytes == 0 {
-		return maxFetchBytes
+	if l.rate == 0 && l.recordBytes == 0 {
+		return pace.MaxFetchBytes
 	}
-	return int32(min(max(wanted*float64(l.recordBytes), 1), maxFetchBytes))
+	return pace.FetchBytes(records, l.recordBytes)
 }
 
 // extras paces the records past the stop. Clients prefetch all that they can get, and go on processing it.

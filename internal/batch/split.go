@@ -47,6 +47,17 @@ func (b Batch) Bytes() []byte { return b.encoded }
 // Count returns the number of records, or 0 if the batch has the older format.
 func (b Batch) Count() int64 { return b.count }
 
+// RecordsIn returns at most how many records a consumer receives of the batch, from the offset first up to stop.
+func (b Batch) RecordsIn(first, stop int64) int64 {
+	switch {
+	case b.IsMarker || b.IsAborted:
+		return 0
+	case b.IsLegacy:
+		return max(0, min(b.Last+1, stop)-first)
+	}
+	return min(max(0, min(b.Last+1, stop)-max(first, b.First)), b.count)
+}
+
 // Split returns a partition's batches. A response may end in a partial batch, which is left out.
 func Split(partition *kmsg.FetchResponseTopicPartition) iter.Seq[Batch] {
 	return func(yield func(Batch) bool) {
