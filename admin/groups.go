@@ -110,6 +110,7 @@ func WriteVerdict(w io.Writer, r *report.Report) {
 	}
 	writeSection(w, "Offsets in open transactions", r.Open)
 	writeSection(w, "Pauses", r.DescribePauses())
+	writeSection(w, "Rate limit", r.DescribeLimit())
 	writeSection(w, "What to do", stepLines(r))
 	writeSection(w, "Also (add -v for details)", r.Also)
 	writeObservation(w, r)
@@ -160,6 +161,7 @@ func WriteExplanation(w io.Writer, r *report.Report) {
 		phrase.Fprintf(w, "%s: %s.\n", r.Status, r.StatusWhy)
 	}
 	writeSection(w, "Pauses", r.DescribePauses())
+	writeSection(w, "Rate limit", r.DescribeLimit())
 	writeSection(w, "What to do", r.Advice)
 	var refusals []string
 	for _, f := range r.Refusals {
@@ -257,6 +259,9 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	}
 	for _, pause := range r.DescribePauses() {
 		phrase.Fprintf(w, "paused      %s\n", pause)
+	}
+	for _, limit := range r.DescribeLimit() {
+		phrase.Fprintf(w, "limited     %s\n", limit)
 	}
 	if stored := storedOffsets(r.Offsets); len(stored) > 0 {
 		phrase.Fprintf(w, "deferred    since a rewind, a restart would begin in %s\n", phrase.ShortList(stored, " and "))

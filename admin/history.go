@@ -125,11 +125,20 @@ func DescribeEvent(e *group.Event) string {
 	if len(e.Except) > 0 {
 		text = report.PauseScope(group.PauseEntry{Targets: e.Targets, Except: e.Except})
 	}
+	if e.Action == group.ThrottleAction {
+		text = "no limit"
+	}
+	if e.Rate > 0 {
+		text = report.FormatLimit(e.Rate)
+	}
 	if e.Automatic {
 		text += ", automatically"
 	}
 	if !e.Until.IsZero() {
 		text += ", until " + FormatTime(e.Until)
+	}
+	if e.Replaced != nil {
+		text += "; ends the limit of " + report.FormatLimit(e.Replaced.Rate) + e.Replaced.Attribution()
 	}
 	for _, pause := range e.Ended {
 		text += "; ends the pause of " + report.PauseScope(pause) + pause.Attribution()

@@ -32,7 +32,7 @@ func WriteGroups(w io.Writer, all *report.List) error {
 		fmt.Fprintln(w, "\n"+report.MeasuringNote)
 	}
 	writeUnmirrored(w, rows)
-	writePauses(w, rows)
+	writeControls(w, rows)
 	return nil
 }
 
@@ -113,13 +113,17 @@ func writeUnmirrored(w io.Writer, rows []row) {
 	}
 }
 
-// writePauses says who has paused the groups, and why.
-func writePauses(w io.Writer, rows []row) {
-	var lines []string
+// writeControls says who has paused or limited the groups, and why.
+func writeControls(w io.Writer, rows []row) {
+	var pauses, limits []string
 	for _, g := range rows {
 		for _, e := range g.Paused {
-			lines = append(lines, Abbreviate(g.Group)+": "+report.DescribePause(e))
+			pauses = append(pauses, Abbreviate(g.Group)+": "+report.DescribePause(e))
+		}
+		if g.Limit != nil {
+			limits = append(limits, Abbreviate(g.Group)+": "+report.DescribeLimit(g.Limit))
 		}
 	}
-	writeSection(w, "Pauses", lines)
+	writeSection(w, "Pauses", pauses)
+	writeSection(w, "Rate limits", limits)
 }

@@ -75,6 +75,8 @@ type Config struct {
 	ElectionTimeout time.Duration
 	// AllowsLargeSeeks reports whether every sidecar that can become active can read a compressed seek. It may be nil.
 	AllowsLargeSeeks func() bool
+	// AllowsLimits reports whether every sidecar enforces rate limits. It may be nil.
+	AllowsLimits func() bool
 	// AddPods names the members' pods in the response to a seek or pause, outside the event loop. It may be nil.
 	AddPods func(*group.Description)
 	// PodOf returns the pod of a peer, or "". It must not block, and may be nil.

@@ -63,6 +63,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 		Metrics:          c.metrics,
 		Tracer:           c.config.Tracer,
 		AllowsLargeSeeks: c.config.AllowsLargeSeeks,
+		AllowsLimits:     c.config.AllowsLimits,
 		AddPods:          c.config.AddPods,
 	})
 	c.resetState()

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"reflect"
 	"slices"
 	"time"
 
@@ -22,6 +23,8 @@ type Watcher interface {
 	// Watch replaces the list. It is called before the first response of an activation, and for each change before any
 	// response that depends on it.
 	Watch(watches []group.Watch)
+	// Limit replaces the rate limits that the sidecars enforce. It is called like Watch, and ahead of it.
+	Limit(groups []group.LimitedGroup)
 	// Withdraw is called when the activation ends.
 	Withdraw()
 }
@@ -30,7 +33,8 @@ type Watcher interface {
 type publishedWatches struct {
 	isPublished    bool // in this activation
 	list           []group.Watch
-	controlChanges uint64 // of the State from which list was made
+	limits         []group.LimitedGroup
+	controlChanges uint64 // of the State from which those were made
 	isLookingUp    bool   // lookUpLogEnds is running
 	isFollowing    bool   // followLogStarts is running
 }
@@ -48,6 +52,10 @@ func (c *Coordinator) publishWatches() {
 	}
 	w.controlChanges = c.state.ControlChanges()
 
+	if limits := c.state.LimitedGroups(); !w.isPublished || !reflect.DeepEqual(limits, w.limits) {
+		w.limits = limits
+		(*watcher).Limit(limits)
+	}
 	if list := c.state.Watches(); !w.isPublished || !slices.Equal(list, w.list) {
 		w.list = list
 		w.isPublished = true

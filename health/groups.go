@@ -26,6 +26,7 @@ type Group struct {
 	Status                        Status       // see StatusWith
 	Progress                      Status       // of the worst partition
 	ProgressSince                 time.Time    // when Progress became worse than moving
+	RateLimit                     int64        // records per second; 0 if there is no limit
 	Idle                          int          // members without partitions
 	Owners                        []Member     // all members, indexed by GroupPartition.Owner
 	Topics                        []GroupTopic // sorted by name

@@ -23,6 +23,9 @@ func (p *Proxy) Replace(next Backend) {
 	previous := p.current.Swap(&next)
 	close(previous.replaced)
 
-	// The new store does not have the broker table yet.
+	// The new store does not have the broker table and the limits yet.
 	p.table.saveAll()
+	p.limits.mu.Lock()
+	defer p.limits.mu.Unlock()
+	p.table.saveLater(limitsKey, p.limits.lastSaved)
 }

@@ -163,6 +163,13 @@ func (t *brokerTable) save(key string, value []byte) {
 	signal(t.saveNeeded)
 }
 
+// saveLater is save for a caller that does not hold mu.
+func (t *brokerTable) saveLater(key string, value []byte) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.save(key, value)
+}
+
 // saveTableLoop writes queued values until the proxy stops. Shutdown writes the remainder.
 func (p *Proxy) saveTableLoop() {
 	defer p.running.Done()

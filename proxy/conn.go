@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/pace"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -36,12 +37,15 @@ type conn struct {
 	saslPassthrough   bool         // the client logged in itself, so only primary is authenticated as it
 	servedLocally     bool         // has sent a group request, or read the offsets topic
 	watchRound        uint64       // the last readTracker round in which it has sent a Fetch
+	limitRound        uint64       // likewise for the limitTable, as the client of a limited group
 	guarded           guardedTopic // see lentlogin.go
 	acls              *clientACLs  // nil unless Config.CheckACLs is set; the pointer never changes
 
 	noAckConn atomic.Pointer[upstreamConn] // carried the latest Produce with acks=0
 	shareConn atomic.Pointer[upstreamConn] // carries a share session (KIP-932); if it closes, so must the client
 	loginConn atomic.Pointer[upstreamConn] // carries the client's own login; if it closes, so must the client
+
+	recordBytes atomic.Int64 // the size of a record under a rate limit; 0 if it is unknown
 
 	gotCachedList atomic.Bool // was served the topic list from the cache
 
@@ -52,6 +56,7 @@ type conn struct {
 
 	// Owned by the writer goroutine.
 	readsOffsetsTopic bool // has fetched from the local offsets topic
+	turn              pace.Turn
 	out               []byte
 	timer             *time.Timer
 }

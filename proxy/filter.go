@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -55,7 +54,11 @@ func (c *conn) filterRequest(h wire.RequestHeader, total int) (handled bool, err
 		req = request{RequestHeader: h, frame: c.in.buffered()[4:total]}.decode()
 	}
 	if fetch, ok := req.(*kmsg.FetchRequest); ok {
-		return true, c.sendFilteredFetch(h, fetch, total)
+		deliver := filter.Fetch(fetch)
+		return true, c.sendFilteredFetch(h, fetch, total, func(resp *kmsg.FetchResponse) (hold func()) {
+			delay := deliver(resp)
+			return func() { c.pause(delay) }
+		})
 	}
 	if filter.Admit(key, req) {
 		return false, nil
@@ -72,8 +75,12 @@ func (c *conn) filterRequest(h wire.RequestHeader, total int) (handled bool, err
 	return true, errFiltered
 }
 
-// sendFilteredFetch consumes a Fetch, and sends the broker what the Filter makes of it.
-func (c *conn) sendFilteredFetch(h wire.RequestHeader, req *kmsg.FetchRequest, total int) error {
+// responseFilter changes a Fetch response. The function that it returns blocks until the client may have it, and may
+// change it again.
+type responseFilter func(*kmsg.FetchResponse) (hold func())
+
+// sendFilteredFetch consumes a Fetch, and sends the broker req in its place.
+func (c *conn) sendFilteredFetch(h wire.RequestHeader, req *kmsg.FetchRequest, total int, filter responseFilter) error {
 	if !c.reserve(total) {
 		return net.ErrClosed
 	}
@@ -86,41 +93,60 @@ func (c *conn) sendFilteredFetch(h wire.RequestHeader, req *kmsg.FetchRequest, t
 		retainedBytes: total,
 		span:          c.proxy.traceData(h, c.bufferedBody(h, total)),
 	}
-	s.filterResponse = c.proxy.config.Filter.Fetch(req)
+	s.filterResponse = filter
 
 	frame := replaceBody(h, c.in.buffered()[:total], req)
 	c.in.take(total)
 	return c.sendToPrimary(s, frame)
 }
 
-// respondFiltered passes a broker's Fetch response through the Filter.
+// respondFiltered passes a broker's Fetch response through the slot's filter.
 func (c *conn) respondFiltered(s *slot) error {
-	up := s.upstream
 	size, err := c.awaitResponseHeader(s)
 	if err != nil {
 		return c.handleNoResponse(s, err)
 	}
-	up.noAcks.confirmUpTo(s.noAckSentBefore)
-
-	if size > int(c.proxy.config.MaxFrame) {
-		return badResponseError(fmt.Errorf("%d bytes of records exceed the limit of %d", size, c.proxy.config.MaxFrame))
-	}
-	frame, err := c.readWholeResponse(up, 4+size)
-	if err != nil {
-		return c.handleClosed(s, err)
-	}
-	c.proxy.metrics.Add(tracing.CopiedBytes, int64(len(frame)))
-	response, err := wire.DecodeResponse(s.apiKey, s.version, frame[4:])
-	if err != nil {
-		return badResponseError(err)
+	if err := c.noteResponse(s); err != nil {
+		return err
 	}
 
+	response, hold, err := c.readFiltered(s, 4+size)
+	if err != nil {
+		return err
+	}
+	s.upstream.requestDone()
 	if err := c.flush(); err != nil {
 		return err
 	}
-	delay := s.filterResponse(response.(*kmsg.FetchResponse))
-	c.out = wire.AppendResponse(slices.Grow(c.out, len(frame)), s.correlation, response)
-	up.requestDone()
-	c.pause(delay)
+
+	hold()
+	if c.proxy.wantsRecords(s) {
+		c.proxy.recordTraces.addFromFetch(response, c.proxy.upstream)
+	}
+	c.out = wire.AppendResponse(c.out, s.correlation, response)
 	return nil
+}
+
+// readFiltered reads and filters a Fetch response. Only meanwhile does the broker's frame count against the memory limit.
+func (c *conn) readFiltered(s *slot, total int) (_ *kmsg.FetchResponse, hold func(), err error) {
+	if limit := int(c.proxy.config.MaxFrame); total-4 > limit {
+		return nil, nil, badResponseError(fmt.Errorf("%d bytes of records exceed the limit of %d", total-4, limit))
+	}
+	if err := c.awaitMemory(total, s.upstream.addr); err != nil {
+		return nil, nil, err
+	}
+	defer c.freeMemory(total)
+
+	frame, err := c.readWholeResponse(s.upstream, total)
+	if err != nil {
+		return nil, nil, c.handleClosed(s, err)
+	}
+	c.proxy.metrics.Add(tracing.CopiedBytes, int64(len(frame)))
+	decoded, err := wire.DecodeResponse(s.apiKey, s.version, frame[4:])
+	if err != nil {
+		return nil, nil, badResponseError(err)
+	}
+
+	response := decoded.(*kmsg.FetchResponse)
+	return response, s.filterResponse(response), nil
 }

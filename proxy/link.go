@@ -1,9 +1,7 @@
 package proxy
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -311,7 +309,7 @@ func (l *link) closeIfSilent() {
 func (l *link) read() error {
 	p := l.forwarder.proxy
 	in := newPeerReader(l.conn, maxPeerResponse+wire.PeerOverhead)
-	hasGotWatches := false
+	lists := watchReceiver{proxy: p}
 	for {
 		m, err := in.next()
 		if err != nil {
@@ -319,7 +317,7 @@ func (l *link) read() error {
 		}
 
 		// Messages that are sent unasked do not show that our requests arrive.
-		isUnasked := m.Kind == wire.PeerSilence || m.Kind == wire.PeerWatches
+		isUnasked := m.Kind == wire.PeerSilence || m.Kind == wire.PeerWatches || m.Kind == wire.PeerLimits
 		if !isUnasked && !l.receivedSinceTick.Load() {
 			l.receivedSinceTick.Store(true)
 		}
@@ -328,13 +326,10 @@ func (l *link) read() error {
 		case wire.PeerSilence:
 			report := coordinator.SilenceReport{Members: parseSilences(m.Frame), At: time.Now()}
 			p.backend().Coordinator.SetSilence(&report)
-		case wire.PeerWatches:
-			var watches []core.Watch
-			if err := json.Unmarshal(m.Frame, &watches); err != nil {
-				return fmt.Errorf("%w: malformed watches: %w", errPeerProtocol, err)
+		case wire.PeerWatches, wire.PeerLimits, wire.PeerShares:
+			if err := lists.receive(&m); err != nil {
+				return err
 			}
-			p.reads.setWatches(watches, hasGotWatches)
-			hasGotWatches = true
 		case wire.PeerTrace:
 			p.config.Tracer.ForceTracing(m.Group, time.Duration(m.Deadline)*time.Millisecond)
 		case wire.PeerResponse:

@@ -223,3 +223,16 @@ func (r *clientRegistry) isMemberOfAny(client clientKey, groups map[string]bool)
 	}
 	return false
 }
+
+// clientsOf returns the client of each member that a group has, or may have, in this pod.
+func (r *clientRegistry) clientsOf(group string) (clients []clientKey) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	for key, m := range r.members {
+		if key.group == group && !m.hasLeft() && !m.isOutdated(now) {
+			clients = append(clients, m.client)
+		}
+	}
+	return clients
+}

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -201,14 +200,20 @@ func (c *peerConn) handle(m *wire.PeerMessage) error {
 			c.respond(peerResponse{message: silenceMessage(silent)})
 		}
 	case wire.PeerReads:
-		var reads []core.Read
-		if err := json.Unmarshal(m.Frame, &reads); err != nil {
-			return fmt.Errorf("%w: malformed reads: %w", errPeerProtocol, err)
+		reads, err := parseList[core.Read](m)
+		if err != nil {
+			return err
 		}
 		c.proxy.published.subscribe(c)
 		if len(reads) > 0 {
 			c.proxy.backend().Coordinator.ReportReads(c.nodeName, reads)
 		}
+	case wire.PeerShares:
+		report, err := parseList[limitShare](m)
+		if err != nil {
+			return err
+		}
+		c.respond(peerResponse{message: listMessage(wire.PeerShares, c.proxy.published.renewShares(c.nodeName, report))})
 	case wire.PeerPing:
 		c.respond(peerResponse{})
 	case wire.PeerTrace:

@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/internal/batch"
 	"github.com/offset-sidecar/offset-sidecar/internal/hostnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -62,6 +63,8 @@ type Config struct {
 	GuardOffsetsTopic bool
 	// Filter limits the clients of a backfill worker, and requires that Topic is nil. Other sidecars have none.
 	Filter Filter
+	// Decoder cuts record batches for a rate limit (limitedfetch.go).
+	Decoder *batch.Decoder
 	// View builds a report for a client (view.go). If it is nil, none is served.
 	View func(ctx context.Context, view api.View, group string, mayDescribe api.ViewACL) api.ViewResult
 	// LastOutage returns when the upstream cluster was last unreachable (upstream.Client.LastOutage). If it is nil,
@@ -158,6 +161,7 @@ type Proxy struct {
 	txnTurns     txnTurns
 	gaps         gapDetector
 	reads        readTracker
+	limits       limitTable
 	published    publishedWatches
 	recordTraces *recordTraces // nil unless RecordLinks is in effect
 	rebind       chan struct{} // capacity 1; a bind has failed and must be retried
@@ -214,6 +218,7 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 	p.parked.wake = make(chan struct{}, 1)
 	p.published.subscribers = map[*peerConn]bool{}
 	p.reads.wake = make(chan struct{}, 1)
+	p.limits.wake = make(chan struct{}, 1)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.table.init(p)
 	p.forwarder.init(p)
@@ -243,6 +248,7 @@ func (p *Proxy) Start() error {
 
 	p.bootstrap = &listener{node: anyNode, sockets: sockets}
 	p.table.addBootstrap(sockets)
+	p.loadLimits()
 	p.table.load()
 	p.upstream.OnBrokers(p.table.setBrokers)
 	p.table.setBrokers(p.upstream.Brokers())
@@ -253,6 +259,7 @@ func (p *Proxy) Start() error {
 	go p.resumeSessions()
 	p.running.Go(p.watchForSuspension)
 	p.running.Go(p.reportReads)
+	p.running.Go(p.reportNeeds)
 	p.backend().Coordinator.SetWatcher(localWatcher{p})
 	if p.backend().Peers != nil {
 		p.running.Add(1)

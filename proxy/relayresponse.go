@@ -38,12 +38,8 @@ func (c *conn) relay(s *slot) error {
 		return c.handleNoResponse(s, err)
 	}
 
-	up.noAcks.confirmUpTo(s.noAckSentBefore)
-	if s.apiKey == keyFetch {
-		c.proxy.noteThrottle(s.version, up.in.buffered())
-		if err := c.delayFetchAfterGap(s); err != nil {
-			return err
-		}
+	if err := c.noteResponse(s); err != nil {
+		return err
 	}
 
 	total := 4 + size
@@ -59,6 +55,16 @@ func (c *conn) relay(s *slot) error {
 		return c.relayWhole(s, total)
 	}
 	return c.moveResponse(up, total)
+}
+
+// noteResponse is called once the header of a broker's response has arrived. It may delay a Fetch response.
+func (c *conn) noteResponse(s *slot) error {
+	s.upstream.noAcks.confirmUpTo(s.noAckSentBefore)
+	if s.apiKey != keyFetch {
+		return nil
+	}
+	c.proxy.noteThrottle(s.version, s.upstream.in.buffered())
+	return c.delayFetchAfterGap(s)
 }
 
 // moveResponse transfers n response bytes from up to the client. Only small responses go through the write buffer,

@@ -118,6 +118,12 @@ func (c *conn) readRequest() error {
 		}
 	}
 
+	if h.APIKey == keyFetch && c.proxy.limits.hasLimits() {
+		if handled, err := c.limitFetch(h, total); handled || err != nil {
+			return err
+		}
+	}
+
 	// Requests that are not for the upstream are read whole anyway, and dispatch inspects them.
 	if r.inspect != nil && r.toUpstream() {
 		r, err = c.inspect(h, r, total)

@@ -50,7 +50,7 @@ type slot struct {
 	request         []byte // the whole frame, if any broker can serve it or txn is set
 	span            *tracing.Span
 	turn            *txnTurn // set for a transactional Produce or a TxnOffsetCommit
-	filterResponse  func(*kmsg.FetchResponse) (delay time.Duration)
+	filterResponse  responseFilter
 }
 
 // mayGoElsewhere reports whether another broker can serve the request, provided that the first has not executed it.

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"encoding/json"
+	"fmt"
 	"sync"
 	"time"
 
@@ -23,6 +24,7 @@ const (
 type publishedWatches struct {
 	mu          sync.Mutex // also keeps the messages to a peer in order
 	message     []byte     // nil unless the coordinator is active
+	limits      publishedLimits
 	subscribers map[*peerConn]bool
 }
 
@@ -34,6 +36,9 @@ func (w *publishedWatches) subscribe(c *peerConn) {
 	}
 
 	w.subscribers[c] = true
+	if w.limits.message != nil {
+		c.respond(peerResponse{message: w.limits.message})
+	}
 	if w.message != nil {
 		c.respond(peerResponse{message: w.message})
 	}
@@ -61,19 +66,63 @@ func (w localWatcher) Watch(watches []core.Watch) {
 	}
 }
 
-// Withdraw leaves the readTracker as it is, because the next active sidecar will need what it has seen.
+// Withdraw leaves the readTracker and the limitTable as they are, because they must outlast a failover.
 func (w localWatcher) Withdraw() {
 	p := w.proxy
 	p.published.mu.Lock()
 	defer p.published.mu.Unlock()
 	p.published.message = nil
+	p.published.limits = publishedLimits{}
 }
 
 // listMessage encodes a peer message with a list as JSON.
-func listMessage[T core.Watch | core.Read](kind wire.PeerKind, list []T) []byte {
+func listMessage[T core.Watch | core.Read | core.LimitedGroup | limitShare](kind wire.PeerKind, list []T) []byte {
 	// Marshal cannot fail for these types.
 	text, _ := json.Marshal(list)
 	return wire.AppendPeer(nil, &wire.PeerMessage{Kind: kind, Frame: text})
+}
+
+// parseList is the inverse of listMessage.
+func parseList[T any](m *wire.PeerMessage) (list []T, err error) {
+	if err := json.Unmarshal(m.Frame, &list); err != nil {
+		return nil, fmt.Errorf("%w: malformed message of kind %d: %w", errPeerProtocol, m.Kind, err)
+	}
+	return list, nil
+}
+
+// watchReceiver applies the lists that arrive on one link.
+type watchReceiver struct {
+	proxy                       *Proxy
+	hasGotWatches, hasGotLimits bool
+}
+
+func (r *watchReceiver) receive(m *wire.PeerMessage) error {
+	switch m.Kind {
+	case wire.PeerLimits:
+		groups, err := parseList[core.LimitedGroup](m)
+		if err == nil {
+			r.proxy.limits.set(groups)
+			r.hasGotLimits = true
+		}
+		return err
+	case wire.PeerShares:
+		shares, err := parseList[limitShare](m)
+		r.proxy.limits.setShares(shares)
+		return err
+	}
+
+	watches, err := parseList[core.Watch](m)
+	if err != nil {
+		return err
+	}
+	r.proxy.reads.setWatches(watches, r.hasGotWatches)
+	r.hasGotWatches = true
+
+	// The limits come first, except from 0.9.0, which has none.
+	if !r.hasGotLimits {
+		r.proxy.limits.set(nil)
+	}
+	return nil
 }
 
 // reportReads sends the readTracker's reads to the active coordinator while there are any, until the proxy stops.

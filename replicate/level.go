@@ -23,6 +23,26 @@ func (n *Node) Level() int {
 	return lowestLevel(m.gossip.Members(), servers, pushed)
 }
 
+// LevelOfAll is like Level, but includes the running sidecars that never hold a replica.
+func (n *Node) LevelOfAll() int {
+	level := n.Level()
+	if n.membership == nil {
+		return level
+	}
+	for _, g := range n.membership.gossip.Members() {
+		if g.Alive() {
+			level = min(level, levelOf(g))
+		}
+	}
+	return level
+}
+
+// levelOf returns a member's level, which is 0 for versions without the tag.
+func levelOf(g gossip.Member) int {
+	level, _ := strconv.Atoi(g.Tags[gossip.TagLevel])
+	return level
+}
+
 // lowestLevel implements Level. servers is the local raft configuration, and pushed is the one pushed by the leader.
 func lowestLevel(members []gossip.Member, servers []raft.Server, pushed []string) int {
 	hasReplica := func(id string) bool {
@@ -37,8 +57,7 @@ func lowestLevel(members []gossip.Member, servers []raft.Server, pushed []string
 		isClient := g.Tags[gossip.TagRequestedRole] == RoleClient
 		canBecomeActive := !isClient && (g.Alive() || hasReplica(g.ID))
 		if canBecomeActive {
-			memberLevel, _ := strconv.Atoi(g.Tags[gossip.TagLevel]) // 0 for versions without the tag
-			level = min(level, memberLevel)
+			level = min(level, levelOf(g))
 		}
 	}
 	return level

@@ -259,6 +259,8 @@ var groupSeries = []struct {
 	{"", "offset_sidecar_group_health", perGroup, []groupLabel{textLabel("group", groupName), textLabel("status", statusName)}, func(r *row) float64 { return valueIf(r.group.Status != health.StatusUnknown, 1) },
 		"Always 1. The status label is the group's status, which can also be crashing, refused or unmirrored."},
 	{"", "offset_sidecar_group_status", perGroup, byGroup, groupStatus, statusHelp()},
+	{"", "offset_sidecar_group_rate_limit", perGroup, byGroup, func(r *row) float64 { return valueIf(r.group.RateLimit > 0, float64(r.group.RateLimit)) },
+		"Records per second to which an operator has limited the group. Absent without a limit."},
 	{"", "offset_sidecar_group_unprotected", perGroup, byGroup, func(r *row) float64 { return valueIf(r.group.Unprotected, 1) },
 		"1 if the group has members but no claim. A consumer that bypasses the sidecars could join the same group upstream."},
 	{"", "offset_sidecar_group_commits_total", perGroup, byGroup, commits, "Offsets committed by the group since this sidecar became active, counted per partition."},

@@ -11,6 +11,9 @@ import (
 // maxBatchBytes limits a record batch that the sidecar decodes, after decompression.
 const maxBatchBytes = 8 << 20
 
+// Decoder returns the decoder that the whole sidecar shares, so that it has only one batch in memory at a time.
+func (c *Client) Decoder() *batch.Decoder { return c.decoder }
+
 // VisitHeaders calls yield with the offset and the header value of each record in p that has the named header. It
 // skips batches that are too large or cannot be decoded.
 func (c *Client) VisitHeaders(p *kmsg.FetchResponseTopicPartition, name string, yield func(offset int64, value []byte)) {

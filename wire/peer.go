@@ -22,6 +22,8 @@ const (
 	PeerSilence                      // either direction: how long ago members were last heard from
 	PeerWatches                      // from the active side: the partitions whose Fetch requests to report
 	PeerReads                        // from the dialing side: such a report
+	PeerLimits                       // from the active side: the groups with a rate limit
+	PeerShares                       // from the dialing side: its needs under those; in response: its shares
 )
 
 // PeerCode is the result of a forwarded request.
@@ -161,7 +163,7 @@ func ParsePeer(message []byte) (PeerMessage, error) {
 		m.Group = string(r.bytes(int(uint16(r.int16()))))
 	case PeerGone:
 		copy(m.Session[:], r.bytes(16))
-	case PeerSilence, PeerWatches, PeerReads:
+	case PeerSilence, PeerWatches, PeerReads, PeerLimits, PeerShares:
 		fixedSize = false
 	case PeerClose, PeerPing, PeerPong:
 	default:

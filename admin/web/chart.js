@@ -15,6 +15,7 @@ export const markerKinds = {
   seek: { symbol: '◆', path: 'm5,-1l6,6l-6,6l-6,-6z' },
   pause: { symbol: '■', path: 'h10v10h-10z' },
   resume: { symbol: '►', path: 'l11,5l-11,5z' },
+  throttle: { symbol: '◄', path: 'm0,5l11,-5v10z' },
   reset: { symbol: '◆', path: 'm5,-1l6,6l-6,6l-6,-6z' },
   delete: { symbol: '▬', path: 'm0,3h10v4h-10z' },
   adopt: { symbol: '▲', path: 'm5,0l5,9h-10z' },

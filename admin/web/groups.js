@@ -51,7 +51,7 @@ function causeCell(g) {
   const cause = causeOf(g), since = g.status_since ? time(g.status_since, true) : ''
   return [cause && el('div', { title: cause }, cause, ' ', el('small', {}, since)),
     pauseOf(g) && el('p', { className: 'muted' }, pauseOf(g)),
-    ...pauseNotes(g.pauses).map(note => el('p', { className: 'muted' }, note))]
+    ...pauseNotes(g.pauses, g.limit).map(note => el('p', { className: 'muted' }, note))]
 }
 
 // Each column has a heading, a class, the key to sort by, and its content. A phone omits those with the class "wide".
@@ -85,7 +85,7 @@ function updateRow(g) {
 }
 
 // textsOf returns the texts that a group's row shows, which a search matches.
-const textsOf = g => [g.group, ownerText(g), label(g.status), causeOf(g), pauseOf(g), ...pauseNotes(g.pauses)]
+const textsOf = g => [g.group, ownerText(g), label(g.status), causeOf(g), pauseOf(g), ...pauseNotes(g.pauses, g.limit)]
 
 // filterAndSort returns the groups to list. Ties stay in name order, so rows do not move needlessly.
 function filterAndSort(all, query) {

@@ -2,13 +2,14 @@
 import { markerKinds } from '/dashboard/chart.js'
 import { isCrash } from '/dashboard/events.js'
 import { exactTime, number } from '/dashboard/format.js'
-import { authorText, exceptText, scopeText, shortList, targetName, untilText } from '/dashboard/pauses.js'
+import { authorText, exceptText, limitText, scopeText, shortList, targetName, untilText } from '/dashboard/pauses.js'
 
 const scanDelay = 15e3 // ms within which a lost member is usually noticed
 
 const moveText = m => `${targetName(m)}${m.from < 0 ? '' : ' from ' + number(m.from)} to ${number(m.to)}`
 
 export function eventText(e) {
+  if (e.action === 'throttle') return limitText(e)
   const targetText = t =>
     targetName(t) + (e.action === 'reset' && t.partition >= 0 ? ' to ' + number(t.offset ?? 0) : '')
   const what = shortList(e.targets?.map(targetText) ?? e.moves?.map(moveText) ?? [])

@@ -12,5 +12,8 @@ export const untilText = e => e.until ? ' until ' + exactTime(e.until) : ''
 export const exceptText = e => e.except ? ' except ' + shortList(e.except.map(targetName)) : ''
 export const scopeText = pause => shortList(pause.targets.map(targetName)) + exceptText(pause)
 
-// pauseNotes says who has made the pauses that are in force, and why.
-export const pauseNotes = pauses => (pauses ?? []).map(p => `Paused ${scopeText(p)}${untilText(p)}${authorText(p)}`)
+export const limitText = l => (l.rate ? `Limited to ${number(l.rate)}/s` : 'Rate limit ended') + untilText(l) + authorText(l)
+
+// pauseNotes says who has paused or limited a group, and why.
+export const pauseNotes = (pauses, limit) =>
+  (pauses ?? []).map(p => `Paused ${scopeText(p)}${untilText(p)}${authorText(p)}`).concat(limit ? limitText(limit) : [])

@@ -11,7 +11,7 @@ export function groupStatus(g) {
 }
 
 export const verdict = g => [el('p', { className: 'verdict' }, g.verdict), el('p', {}, g.evidence),
-  ...pauseNotes(g.control?.entries).map(note => el('p', { className: 'pause-note' }, note))]
+  ...pauseNotes(g.control?.entries, g.control?.limit).map(note => el('p', { className: 'pause-note' }, note))]
 
 // noReport says why there is no report. A group that does not exist, but has a history, was deleted or has expired.
 export function noReport({ status, error }, history) {

@@ -35,6 +35,7 @@ var documents = []struct{ commands, goType string }{
 		"cmd/offset-sidecar/ctl/groups.resetResult",
 	},
 	{"groups pause, groups resume", "cmd/offset-sidecar/ctl/groups.pauseResult"},
+	{"groups throttle", "cmd/offset-sidecar/ctl/groups.throttleResult"},
 	{"backfill", "cmd/offset-sidecar/backfill.result"},
 	{"wait-job", "cmd/offset-sidecar/backfill/job.result"},
 	{"doctor", "cmd/offset-sidecar/ctl/checks.Diagnosis"},

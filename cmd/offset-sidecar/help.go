@@ -75,6 +75,12 @@ offset-sidecar groups pause shipping --until 10m --execute
 offset-sidecar groups pause billing --topic orders:2 --execute
 offset-sidecar groups resume billing --execute`,
 
+	"groups throttle": `
+# Let the group read 200 records a second for half an hour, over all its pods
+offset-sidecar groups throttle billing --rate 200 --until 30m --execute
+# End the limit
+offset-sidecar groups throttle billing --rate off --execute`,
+
 	"groups import": `
 # Back up all offsets, and later restore those of one stopped group
 offset-sidecar groups export --output offsets.csv

@@ -137,6 +137,7 @@ func (s *State) completeJoin(c *classicGroup) {
 	}
 
 	c.generation++
+	s.noteNewGeneration(c.group)
 	s.recordJoinPhaseEnd(c)
 	c.inInitialDelay = false
 	c.newMemberAdded = false

@@ -23,6 +23,7 @@ func (e *groupEpochs) isAssigning() bool { return e.epoch > e.assignmentEpoch }
 // is truncated between them causes a redundant assignment, never a missed one.
 func (g *consumerGroup) bumpEpoch(s *State) {
 	g.epoch++
+	s.noteNewGeneration(g.group)
 	g.needsReassignment = false
 	if g.rebalance == nil {
 		g.beginRebalance(s)

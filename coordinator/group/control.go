@@ -11,7 +11,8 @@ import (
 
 // An operator can pause a running group (pause.go) and change its offsets (seek.go). Both work by withholding
 // partitions from the members' assignments. The type control has the state of both. A group has one only while it has
-// a pause or a recent seek, so other groups pay nothing for this. That is why many methods accept a nil receiver.
+// a pause, a recent seek or a rate limit (limit.go), so other groups pay nothing for this. That is why many methods
+// accept a nil receiver.
 
 const (
 	// busyControlTick is how often a control checks its deadlines while it waits for something.
@@ -20,7 +21,7 @@ const (
 	idleControlTick = 10 * time.Second
 )
 
-// Control is the state of a group's pauses and seeks. It is the value of the control record.
+// Control is the state of a group's pauses, seeks and rate limit. It is the value of the control record.
 type Control struct {
 	Pauses  Pauses       `json:"pauses,omitempty"`  // what is paused, as rules of which a later one overrides an earlier one
 	Entries PauseEntries `json:"entries,omitempty"` // the pauses that those rules sum up, each with its user and reason
@@ -30,6 +31,9 @@ type Control struct {
 	// KeepsOut means that the pause has removed all members. See [quirks.Framework.ChecksAssignment].
 	KeepsOut bool   `json:"streams,omitempty"`
 	Seeks    []Seek `json:"seeks,omitempty"` // its recent live seeks, at most one per partition
+	Limit    *Limit `json:"limit,omitempty"` // its rate limit
+	// DropsPrefetch is true while all partitions are revoked for a new or lower limit.
+	DropsPrefetch bool `json:"drops_prefetch,omitempty"`
 	// Reassign is true until the members' assignments reflect which partitions are withheld.
 	Reassign bool `json:"reassign,omitempty"`
 	// The --release-timeout of the last seek; 0 if it has none.
@@ -103,13 +107,13 @@ func (c *control) isPending() bool {
 	if c == nil {
 		return false
 	}
-	return len(c.Pauses) > 0 || c.delaysAssignment() || c.isRevoking()
+	return len(c.Pauses) > 0 || c.delaysAssignment() || c.hasWithheldSeek()
 }
 
 // isFinished reports whether the control has nothing left to do or to report.
 func (c *control) isFinished() bool {
-	waitsForMembers := c.Reassign || c.Removal != nil || c.delaysAssignment()
-	return len(c.Pauses) == 0 && len(c.Seeks) == 0 && !waitsForMembers
+	waitsForMembers := c.Reassign || c.DropsPrefetch || c.Removal != nil || c.delaysAssignment()
+	return len(c.Pauses) == 0 && len(c.Seeks) == 0 && c.Limit == nil && !waitsForMembers
 }
 
 // requestReassignment records that the set of withheld partitions has changed, so that advance starts a rebalance.
@@ -224,6 +228,9 @@ func (c *control) advanceConsumer(s *State, g *consumerGroup) {
 func (c *control) expire(s *State) {
 	clear(c.assignments)
 	c.endPauses(s)
+	if c.Limit != nil && c.Limit.hasEnded(s.now) {
+		c.endLimit(s, "")
+	}
 	c.endAssignmentDelay(s)
 	if c.writeDue == writeAtNextTick {
 		c.markChanged(s)
@@ -239,7 +246,7 @@ func (c *control) expire(s *State) {
 	c.scheduleTick(s)
 }
 
-// scheduleTick arms the timer for the next regular tick, or for the end of a pause if that comes first.
+// scheduleTick arms the timer for the next regular tick, or for the end of a pause or limit if that comes first.
 func (c *control) scheduleTick(s *State) {
 	wait := idleControlTick
 	waitsForMembers := c.isBusy() || c.Removal != nil || c.delaysAssignment()
@@ -251,6 +258,9 @@ func (c *control) scheduleTick(s *State) {
 		if !pause.Until.IsZero() {
 			wait = min(wait, pause.Until.Sub(s.now))
 		}
+	}
+	if c.Limit != nil && !c.Limit.Until.IsZero() {
+		wait = min(wait, c.Limit.Until.Sub(s.now))
 	}
 	if len(c.Pauses.awaiting()) > 0 {
 		wait = min(wait, awaitingTick)

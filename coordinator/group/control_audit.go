@@ -61,7 +61,7 @@ func (s *State) recordChange(id string, cmd *Command, dryRun bool) error {
 	}
 
 	if !dryRun && indexOfEvent(events, cmd.ID) < 0 {
-		s.addEvent(id, events, cmd, nil)
+		s.addEvent(id, events, cmd, &Control{})
 	}
 	return nil
 }

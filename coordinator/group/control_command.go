@@ -36,6 +36,8 @@ const (
 	SeekAction   Action = "seek"
 	PauseAction  Action = "pause"
 	ResumeAction Action = "resume"
+	// ThrottleAction sets, changes or ends the rate limit.
+	ThrottleAction Action = "throttle"
 
 	// A command with one of these only records a change that has been made. See [Action.IsRecordOnly].
 	ResetAction    Action = "reset" // of a group without members
@@ -46,6 +48,14 @@ const (
 	// OverwriteAction is only found in events: local commits have replaced upstream offsets. See [Editor.Overwrite].
 	OverwriteAction Action = "overwrite"
 )
+
+// Noun returns what a message calls the result of the action.
+func (a Action) Noun() string {
+	if a == ThrottleAction {
+		return "rate limit"
+	}
+	return string(a)
+}
 
 // Target names what a Command applies to. For a pause or resume, an empty Topic means all topics, and the Partition
 // AllPartitions all of a topic's.
@@ -65,13 +75,13 @@ const AllPartitions = -1
 
 func (t *Target) partition() Partition { return Partition{t.Topic, t.Partition} }
 
-// Command is an operator's request to seek, pause or resume, or to record another change.
+// Command is an operator's request to seek, pause, resume or throttle, or to record another change.
 type Command struct {
 	Author
 	ID      string    `json:"id"` // unique; a command that is sent twice is executed once
 	Action  Action    `json:"action"`
 	Targets []Target  `json:"targets"`
-	Until   time.Time `json:"until,omitzero"` // when a pause ends by itself
+	Until   time.Time `json:"until,omitzero"` // when a pause or limit ends by itself
 	// PauseID is the id that a pause gets, instead of a random one, or the only one that a resume ends.
 	PauseID string `json:"pause_id,omitempty"`
 	// Except has the parts of its targets that a pause leaves out.
@@ -85,10 +95,23 @@ type Command struct {
 	// Starts has the offsets that a pause stores in those of its partitions that are consumed, but have none.
 	Starts []Target `json:"starts,omitempty"`
 
+	Rate int64 `json:"rate,omitempty"` // of a limit; 0 ends it
+	// Replaces is the ID of the limit that the plan has named, or "" for none. It is nil in a plan itself.
+	Replaces *string `json:"replaces,omitempty"`
+	// Force sets a limit even if it would slow another group, or miss a pod.
+	Force bool `json:"force,omitempty"`
+
+	// HasUpstreamOffsets is set by the sidecar for a group that commits in transactions.
+	HasUpstreamOffsets bool `json:"-"`
 	// MayOverwrite is set by the sender if a pause or resume is safe where pauses overwrite each other, as in 0.9.0.
 	MayOverwrite bool `json:"-"`
 	// NeedsPlainRecord is set by the sidecar while one that could take over cannot read a compressed record.
 	NeedsPlainRecord bool `json:"-"`
+}
+
+// OnlyLifts reports whether the command only ends a pause or a limit, which nothing may prevent.
+func (cmd *Command) OnlyLifts() bool {
+	return cmd.Action == ResumeAction || cmd.Action == ThrottleAction && cmd.Rate == 0
 }
 
 // attempt is what a group's records show about earlier copies of a command, which is sent again after a failover.
@@ -152,15 +175,16 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	// The offsets come first, so that no failover keeps the pause without them.
 	c.storeStarts(e, cmd.Starts, planned.Pauses, topics)
 
-	var ended PauseEntries
-	if cmd.Action == ResumeAction {
-		ended = c.Entries.EndedBy(cmd)
-	}
+	before := c.Control
 	c.install(s, planned)
 	if attempt == firstAttempt {
-		s.addEvent(id, events, cmd, ended)
+		s.addEvent(id, events, cmd, &before)
 	}
-	c.startCommand(s, cmd, attempt)
+	if cmd.Action == ThrottleAction {
+		c.startThrottle(s, cmd, &before)
+	} else {
+		c.startCommand(s, cmd, attempt)
+	}
 	return nil
 }
 
@@ -187,8 +211,11 @@ func (c *control) startCommand(s *State, cmd *Command, attempt attempt) {
 
 // plan returns a copy of the Control with a command added, or why the command cannot be added.
 func (c *control) plan(s *State, cmd *Command, topics Topics) (Control, *Problem) {
-	if cmd.Action == SeekAction {
+	switch cmd.Action {
+	case SeekAction:
 		return c.planSeek(s, cmd, topics)
+	case ThrottleAction:
+		return c.planThrottle(s, cmd)
 	}
 	return c.planPauseOrResume(s, cmd)
 }
@@ -280,17 +307,19 @@ func (s *State) checkCommand(g *group, cmd *Command, attempt attempt) *Problem {
 		return malformedCommand
 	case g == nil:
 		return &Problem{Cause: "the sidecars have no such group", Hint: "see 'offset-sidecar groups list'"}
-	case cmd.Action == ResumeAction:
-		// The remaining checks are about withholding partitions, which a resume does not do.
+	case cmd.OnlyLifts():
 		return nil
 	case !cmd.Until.IsZero() && !cmd.Until.After(s.now):
-		return &Problem{Cause: "the pause would end in the past", Hint: "set --until to a later time"}
+		return &Problem{Cause: "the " + cmd.Action.Noun() + " would end in the past", Hint: "set --until to a later time"}
 	case !info.empty && info.protocolType != consumerType:
 		return &Problem{
 			Cause: fmt.Sprintf("its members use the protocol type %q, whose assignments the sidecars cannot read",
 				displayName(info.protocolType)),
 			Hint: "stop its members instead",
 		}
+	case cmd.Action == ThrottleAction:
+		// A limit suits every framework, and is often set right after a reset, whose commit comes from outside.
+		return nil
 	case frameworkOf(g).Refusal != "":
 		return &Problem{Cause: frameworkOf(g).Refusal, Hint: "stop its consumers instead, and check what they process next"}
 	case info.empty && attempt == firstAttempt && s.hasOutsideCommit(g):
@@ -319,6 +348,8 @@ func (cmd *Command) isMalformed(maxMetadataSize int) bool {
 	switch cmd.Action {
 	case SeekAction:
 		return slices.ContainsFunc(cmd.Targets, isBadOffset)
+	case ThrottleAction:
+		return cmd.Rate < 0 || cmd.Rate > MaxRate || !slices.Equal(cmd.Targets, []Target{{Partition: AllPartitions}})
 	case PauseAction, ResumeAction, ResetAction, DeleteAction, AdoptAction, HandoverAction:
 		return slices.ContainsFunc(slices.Concat(cmd.Targets, cmd.Except), func(t Target) bool { return !t.isValidForPause() })
 	default:

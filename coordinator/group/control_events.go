@@ -19,13 +19,13 @@ const (
 	OverwriteShownFor = 24 * time.Hour
 )
 
-// Event is a command that was executed, the end of a timed pause, or an overwrite.
+// Event is a command that was executed, the end of a timed pause or a limit, or an overwrite.
 type Event struct {
 	Author
 	ID      string    `json:"id"`                // the id of the command or change
 	Action  Action    `json:"action"`            // what was done
 	At      time.Time `json:"at"`                // when
-	Until   time.Time `json:"until,omitzero"`    // when a pause ends by itself
+	Until   time.Time `json:"until,omitzero"`    // when a pause or limit ends by itself
 	Targets []Target  `json:"targets,omitempty"` // what it applies to, unless it has Moves
 	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek or an overwrite has written
 
@@ -33,7 +33,10 @@ type Event struct {
 	Except  []Target     `json:"except,omitempty"`   // the parts of the targets that this pause leaves out
 	Ended   PauseEntries `json:"ended,omitempty"`    // the pauses, or their parts, that a resume has ended
 
-	// Automatic is set for a resume at the end of a timed pause.
+	Rate     int64  `json:"rate,omitempty"`     // the records per second that a throttle has set; absent if it has ended the limit
+	Replaced *Limit `json:"replaced,omitempty"` // the limit that it has replaced or ended
+
+	// Automatic is set for the end of a pause or limit without a command.
 	Automatic bool `json:"automatic,omitempty"`
 
 	// MaybeOwn is set only in old events, for an overwrite of offsets that the sidecars had probably written themselves.
@@ -121,16 +124,21 @@ func indexOfEvent(events []Event, commandID string) int {
 
 // addEvent stores a group's events with one more for a command. That of a seek has no targets: addMoves lists its
 // partitions as they are written.
-func (s *State) addEvent(id string, events []Event, cmd *Command, ended PauseEntries) {
+func (s *State) addEvent(id string, events []Event, cmd *Command, before *Control) {
 	e := Event{Author: cmd.Author, ID: cmd.ID, Action: cmd.Action, At: s.now.Truncate(time.Millisecond), Until: cmd.Until}
 	if cmd.Action != SeekAction {
 		e.Targets = cmd.Targets
 	}
-	if cmd.Action == PauseAction {
+	switch cmd.Action {
+	case PauseAction:
 		e.PauseID = cmd.NewPauseID()
 		e.Except = cmd.Except
+	case ResumeAction:
+		e.Ended = before.Entries.EndedBy(cmd)
+	case ThrottleAction:
+		e.Rate = cmd.Rate
+		e.Replaced = before.Limit
 	}
-	e.Ended = ended
 	s.putEvents(id, append(events, e))
 }
 

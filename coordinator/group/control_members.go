@@ -73,13 +73,13 @@ func (c *control) ownedBy(member string) (owned []Partition) {
 
 // connectionHistories iterates over the members' ids and connections. It omits the members that have not been heard from
 // since the failover.
-func (c *control) connectionHistories() iter.Seq2[string, *connectionHistory] {
+func (g *group) connectionHistories() iter.Seq2[string, *connectionHistory] {
 	return func(yield func(string, *connectionHistory) bool) {
 		visit := func(id string, history *connectionHistory) bool {
 			return len(history.connections) == 0 || yield(id, history)
 		}
 
-		switch g := c.group.machine().(type) {
+		switch g := g.machine().(type) {
 		case *classicGroup:
 			for _, m := range g.members {
 				if !visit(m.id, &m.connectionHistory) {

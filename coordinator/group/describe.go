@@ -65,7 +65,7 @@ type Description struct {
 	Members []MemberDescription `json:"members"`           // its members
 	Pending []Pending           `json:"pending"`           // the member ids that were issued but have not joined yet
 	Offsets []OffsetDescription `json:"offsets"`           // its partitions, with their offsets and lag
-	Control *Control            `json:"control,omitempty"` // its pauses and recent seeks
+	Control *Control            `json:"control,omitempty"` // its pauses, recent seeks and rate limit
 
 	PauseCopy  *PauseCopy  `json:"pause_copy,omitempty"`  // only in the response to a command
 	OffsetCopy *OffsetCopy `json:"offset_copy,omitempty"` // only in the response to a command
@@ -77,6 +77,9 @@ type Description struct {
 	KnowsFrameworks bool `json:"knows_frameworks,omitempty"` // only in the response to a command
 	// Only in the response to a command. It is always true, but 0.9.0 lacks it.
 	KeepsPausesApart bool `json:"keeps_pauses_apart,omitempty"`
+	// KeepsPrefetch says why a limit would not revoke the partitions. It is only in the response to a throttle that was
+	// validated.
+	KeepsPrefetch string `json:"keeps_prefetch,omitempty"`
 	// Stalled has the ids of the members that hang or keep crashing. It is only in the response to a command that was
 	// validated.
 	Stalled []string `json:"stalled,omitempty"`

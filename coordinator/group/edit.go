@@ -67,6 +67,7 @@ type Info struct {
 	MixedProtocols   bool // it has both KIP-848 and classic members
 	Paused           bool
 	Controlled       bool // it is paused, or a seek has yet to store an offset or waits for removed members
+	Limited          bool // it has a rate limit
 	Members          int
 	ChangedAt        int64 // Unix milliseconds of the last change in membership; unknown unless positive
 }
@@ -89,6 +90,7 @@ func (s *State) Info(id string) Info {
 		ConsumerProtocol: isConsumer && len(g.byID) > g.classicMembers,
 		MixedProtocols:   isConsumer && len(g.byID) > g.classicMembers && g.classicMembers > 0,
 		Controlled:       control.isPending(),
+		Limited:          s.Limit(id) != nil,
 		Members:          info.members,
 		ChangedAt:        info.stateTimestamp,
 	}

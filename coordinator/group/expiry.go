@@ -109,8 +109,8 @@ func (s *State) expireGroup(g *group, checks int) (checked int, finished bool) {
 		s.storeLastUsed(g)
 	}
 
-	// A paused Kafka Streams group has no members, but still needs its offsets.
-	if s.controls[g.id].isPending() {
+	// A paused Kafka Streams group has no members, but still needs its offsets. A limit would expire with its group.
+	if s.controls[g.id].isPending() || s.Limit(g.id) != nil {
 		return 0, true
 	}
 

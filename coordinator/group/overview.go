@@ -18,6 +18,7 @@ type Overview struct {
 	ChangedAt                     int64  // Unix milliseconds of the last change of state; unknown unless positive
 	Pauses                        Pauses
 	PauseEntries                  PauseEntries
+	Limit                         *Limit
 	Seeks                         []Seek // sorted by partition
 	Members                       []OverviewMember
 	Offsets                       []OverviewOffset // by topic and partition; empty until decoded
@@ -102,6 +103,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 	if c := s.controls[id]; c != nil {
 		o.Pauses = c.Pauses
 		o.PauseEntries = c.Entries
+		o.Limit = c.Limit
 		o.Seeks = slices.Clone(c.Seeks)
 	}
 

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A mirrored group's pauses have a copy in the upstream cluster, as the metadata of an offset.
+// A mirrored group's pauses and rate limit have a copy in the upstream cluster, as the metadata of an offset.
 
 const (
 	// maxExportBytes leaves space for the rest of that metadata in the default offset.metadata.max.bytes.
@@ -17,11 +17,11 @@ const (
 	shortReasonBytes = 40
 )
 
-// ExportPauses returns a group's pauses as JSON, or "" if it has none. If that is too large, it shortens the reasons, and
-// then leaves out all but the rules, which pause the same partitions for as long.
+// ExportPauses returns a group's pauses and limit as JSON, or "" if it has neither. If that is too large, it shortens the
+// pauses' reasons, and then leaves out all but the rules, which pause the same partitions for as long.
 func (s *State) ExportPauses(id string) string {
 	c := s.controls[id]
-	if c == nil || len(c.Pauses) == 0 {
+	if c == nil || len(c.Pauses) == 0 && c.Limit == nil {
 		return ""
 	}
 
@@ -33,7 +33,9 @@ func (s *State) ExportPauses(id string) string {
 	var text []byte
 	for _, entries := range []PauseEntries{c.Entries, shortened, nil} {
 		// As in encodeJSON, Marshal cannot fail.
-		text, _ = json.Marshal(Control{Pauses: c.Pauses, Entries: entries, KeepsOut: c.KeepsOut, Uncommitted: c.Uncommitted})
+		text, _ = json.Marshal(Control{
+			Pauses: c.Pauses, Entries: entries, KeepsOut: c.KeepsOut, Uncommitted: c.Uncommitted, Limit: c.Limit,
+		})
 		if len(text) <= maxExportBytes {
 			break
 		}
@@ -89,17 +91,7 @@ func (e Editor) ImportPauses(id, exported string) bool {
 		return false
 	}
 
-	c := s.controls[id]
-	if c == nil {
-		c = &control{group: s.addGroup(id)}
-	}
-
-	// The group needs a record, because loadControls deletes the pauses of a group that does not exist.
-	if s.findAndLoad(id) == nil {
-		s.putGroupRecord(c.group, keyGroup, encodeEmptyGroup(s.now.UnixMilli()))
-		s.loadClassic(c.group)
-	}
-
+	c := s.controlForImport(id)
 	merged := c.Control
 	for _, entry := range entries {
 		merged.Entries = merged.Entries.add(entry)
@@ -119,4 +111,43 @@ func (e Editor) ImportPauses(id, exported string) bool {
 	c.markChanged(s)
 	c.advance(s)
 	return true
+}
+
+// ImportLimit gives a group the limit in a result of ExportPauses, unless that has ended or been replaced. It reports
+// whether it did.
+func (e Editor) ImportLimit(id, exported string) bool {
+	s := e.s
+	var imported Control
+	if json.Unmarshal([]byte(exported), &imported) != nil || imported.Limit == nil || imported.Limit.hasEnded(s.now) {
+		return false
+	}
+
+	current := s.Limit(id)
+	isOutdated := current != nil && !current.Since.Before(imported.Limit.Since)
+	isLater := func(e Event) bool { return e.Action == ThrottleAction && e.At.After(imported.Limit.Since) }
+	if isOutdated || slices.ContainsFunc(DecodeEvents(s.Lookup(EventsRecord, id)), isLater) {
+		return false
+	}
+
+	c := s.controlForImport(id)
+	merged := c.Control
+	merged.Limit = imported.Limit
+	c.install(s, merged)
+	c.markChanged(s)
+	return true
+}
+
+// controlForImport returns a group's control, or a new one that is not installed. It creates the group if necessary.
+func (s *State) controlForImport(id string) *control {
+	c := s.controls[id]
+	if c == nil {
+		c = &control{group: s.addGroup(id)}
+	}
+
+	// The group needs a record, because loadControls deletes the pauses of a group that does not exist.
+	if s.findAndLoad(id) == nil {
+		s.putGroupRecord(c.group, keyGroup, encodeEmptyGroup(s.now.UnixMilli()))
+		s.loadClassic(c.group)
+	}
+	return c
 }

@@ -30,15 +30,17 @@ func (c *control) seekIn(p Partition) *Seek {
 	return c.seekOf[p]
 }
 
-// isRevoking reports whether any seek waits for its partition to be revoked.
-func (c *control) isRevoking() bool {
+// isRevoking reports whether a seek or a limit waits for partitions to be revoked.
+func (c *control) isRevoking() bool { return c.DropsPrefetch || c.hasWithheldSeek() }
+
+func (c *control) hasWithheldSeek() bool {
 	return slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Withheld })
 }
 
-// revokes reports whether a seek waits for a partition to be revoked.
+// revokes reports whether a seek or a limit waits for a partition to be revoked.
 func (c *control) revokes(p Partition) bool {
 	seek := c.seekOf[p]
-	return seek != nil && seek.Phase == Withheld
+	return seek != nil && seek.Phase == Withheld || c.DropsPrefetch && !c.isChangelog(p.Topic)
 }
 
 // SeekRemoves reports whether a member is removed if it keeps a seek waiting. A seek's own deadline applies to all
@@ -68,10 +70,15 @@ const (
 
 // startSeek starts taking the partitions of a command from their consumers. Its seeks are already installed.
 func (c *control) startSeek(s *State, cmd *Command) {
-	c.DeadlineMillis = cmd.DeadlineMillis
-	c.Removed = nil
 	c.ReplayCountsAt = c.replayCountsAt(s)
 	clear(c.newcomers)
+	c.restartRevocation(s, cmd)
+}
+
+// restartRevocation starts the revocation for a command, which replaces any that is running.
+func (c *control) restartRevocation(s *State, cmd *Command) {
+	c.DeadlineMillis = cmd.DeadlineMillis
+	c.Removed = nil
 
 	certainty := assignmentsKnown
 	if c.Reassign || c.revocation.hasHolders() {
@@ -232,6 +239,8 @@ func (c *control) writeSeeks(s *State, isRevoked func(Partition) bool) {
 		s.addMoves(c.group.id, written)
 		c.markChanged(s)
 	}
+	c.finishDroppingPrefetch(s, isRevoked)
+
 	// While seeks remain, a classic member that joins with one of their partitions must still become a holder.
 	// noteJoin ignores joins once the revocation is finished.
 	if !c.isRevoking() {

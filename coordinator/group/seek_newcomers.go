@@ -59,7 +59,7 @@ func (b *machineBase) noteNewMember(s *State, id string) {
 // mayHaveOlderID reports whether the sender of the current request may still be in the group from before the seek. After
 // the restart of its sidecar, kafka-go joins as a new member.
 func (c *control) mayHaveOlderID(s *State, id string) bool {
-	for member, history := range c.connectionHistories() {
+	for member, history := range c.group.connectionHistories() {
 		isSuspect := member != id && !c.newcomers[member] && history.sender == senderOf(&s.in.Client)
 		if isSuspect && !s.hasDisconnected(history, rejoinTime) {
 			return true

@@ -83,8 +83,8 @@ func (s *State) Watches() (watches []Watch) {
 	return watches
 }
 
-// ControlChanges counts the changes to pauses and seeks. Watches, MissingLogEnds and DeferringPartitions need not be
-// called again while it stays the same.
+// ControlChanges counts the changes to pauses, seeks and limits. Watches, LimitedGroups, MissingLogEnds and
+// DeferringPartitions need not be called again while it stays the same.
 func (s *State) ControlChanges() uint64 { return s.controlChanges }
 
 // readKey identifies a Read among those of one sidecar.
@@ -109,7 +109,7 @@ func (s *State) NoteReads(now time.Time, via string, reads []Read) Effects {
 
 // noteReads handles the reads of the members behind one sidecar, in the partitions that they own.
 func (c *control) noteReads(s *State, via string, reads map[readKey]Read) {
-	for member, history := range c.connectionHistories() {
+	for member, history := range c.group.connectionHistories() {
 		from := history.sender
 		if from.via != via {
 			continue

@@ -53,6 +53,9 @@ func (e *evaluator) evaluate(overview *group.Overview) health.Group {
 		Node:         -1,
 		Unprotected:  overview.Unprotected,
 	}
+	if overview.Limit != nil {
+		metrics.RateLimit = overview.Limit.Rate
+	}
 	if e.config.Node != nil {
 		metrics.Node = e.config.Node(overview.ID)
 	}
@@ -237,6 +240,7 @@ func (e *evaluator) observe(topic *health.GroupTopic, series *health.GroupPartit
 		CommittedAt:  committedAt,
 		Paused:       isPaused,
 		Seeking:      e.seeking[name],
+		Limited:      e.group.Limit != nil,
 		OwnerUnknown: e.ownersUnknown,
 		Start:        log.start,
 		End:          log.end,

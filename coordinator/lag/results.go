@@ -140,9 +140,10 @@ func (s *Snapshot) Stuck(id string, now time.Time) (all []Stuck) {
 	return all
 }
 
-// isStuck reports whether the partition has lag that neither a pause nor the time between two commits explains.
+// isStuck reports whether the partition has lag that no pause, rate limit or time between two commits explains.
 func (p *partitionProgress) isStuck() bool {
-	if p.Records.StuckSince == 0 || p.verdict.Status == health.StatusPaused {
+	isHeldBack := p.verdict.Status == health.StatusPaused || p.verdict.Rule == diagnosis.Limited && p.Trouble.OwnersLost == 0
+	if p.Records.StuckSince == 0 || isHeldBack {
 		return false
 	}
 

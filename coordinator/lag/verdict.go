@@ -32,7 +32,7 @@ func (e *evaluator) burrowVerdict(progress *partitionProgress, sample *sample) h
 	e.next.commits[key] = window
 
 	wasWithheld := e.timing.Now.Sub(progress.Position.WithheldAt) < e.timing.Window
-	if wasWithheld {
+	if wasWithheld || sample.seen.Limited && progress.Owner.IsPresent() {
 		return health.VerdictOK
 	}
 	return window.verdict(sample.reading.Lag, sample.reading.Age, commitWindowSize*e.config.Every, e.now)

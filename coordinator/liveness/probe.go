@@ -132,6 +132,12 @@ func (p *Probe) forgetEndedHangs(groups map[string][]group.ConnectedMember) {
 // checkGroup returns an error if one of this sidecar's consumers in a group hangs.
 func (p *Probe) checkGroup(ctx context.Context, r *report.Report, own []group.ConnectedMember) error {
 	for _, m := range own {
+		// Under a rate limit, an application that commits by count looks like one that hangs.
+		if r.IsLimited() {
+			delete(p.hangs, m.Consumer)
+			continue
+		}
+
 		if h := p.observe(r, m); h != nil {
 			if p.suggestsOutage(r, h) || p.suggestsBadRecord(r, h) {
 				delete(p.hangs, m.Consumer)

@@ -21,7 +21,7 @@ const (
 // nextIdle releases a group that is up to date upstream and no longer used.
 func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 	info := m.state.Info(e.id)
-	if info.InUse || info.Controlled {
+	if info.InUse || hasStateToSave(info) {
 		e.usage.touch(m.now)
 		return nil
 	}

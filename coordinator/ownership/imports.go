@@ -177,7 +177,7 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 	}
 
 	info := m.state.Info(e.id)
-	return mayHaveUnwrittenCommits || info.InUse || info.Controlled || e.obstacle.kind == denied
+	return mayHaveUnwrittenCommits || info.InUse || hasStateToSave(info) || e.obstacle.kind == denied
 }
 
 // isConsuming reports whether a group has local members that subscribe to upstream topics.

@@ -217,14 +217,20 @@ func (m *Machine) mayLackPauses(id string, record importRecord) bool {
 	return isNew || record.isUnreadSince(m.lastRecovery().at)
 }
 
-// importPauses restores the pauses that a group may lack, unless it has been resumed since they began.
+// importPauses restores the pauses and the limit that a group may lack, unless they have been ended since.
 func (m *Machine) importPauses(ed group.Editor, id string, record importRecord, pauses string) {
-	if pauses == "" || !m.mayLackPauses(id, record) || m.state.WasResumedAfter(id, group.LastPausedAt(pauses)) {
+	if pauses == "" || !m.mayLackPauses(id, record) {
 		return
 	}
 
-	restored := ed.ImportPauses(id, pauses)
-	if restored {
+	if !m.state.WasResumedAfter(id, group.LastPausedAt(pauses)) && ed.ImportPauses(id, pauses) {
 		m.log(slog.LevelInfo, "group is still paused, according to the upstream cluster", id)
 	}
+	if ed.ImportLimit(id, pauses) {
+		m.log(slog.LevelInfo, "group still has a rate limit, according to the upstream cluster", id)
+	}
 }
+
+// hasStateToSave reports whether a group is not released even if it is unused, so that the copy of its pauses and its
+// limit stays current.
+func hasStateToSave(info group.Info) bool { return info.Controlled || info.Limited }

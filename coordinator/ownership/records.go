@@ -126,7 +126,13 @@ func (o Owner) Encode() []byte {
 }
 
 // putOwner writes a group's owner record, or deletes it if o is the zero value.
-func putOwner(ed group.Editor, id string, o Owner) { ed.Put(group.OwnerRecord, id, o.Encode()) }
+func putOwner(ed group.Editor, id string, o Owner) {
+	// The limit ends as soon as the members have left, so that a handover still empties Kafka's copy of it.
+	if o.Phase >= Writing {
+		ed.EndLimit(id, "the group was handed over to the upstream cluster")
+	}
+	ed.Put(group.OwnerRecord, id, o.Encode())
+}
 
 // putGap records that a group has yet to be compared under its claim. A placeholder that the next active sidecar
 // finds does not then show that others were kept out.

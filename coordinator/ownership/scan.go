@@ -219,7 +219,7 @@ func (m *Machine) scanGroup(id string) (weight int) {
 
 	usedAt := time.UnixMilli(max(info.ChangedAt, m.lastCommit(id)))
 	switch {
-	case info.InUse, info.Controlled && !record.isReleased(), record.state == deleting:
+	case info.InUse, hasStateToSave(info) && !record.isReleased(), record.state == deleting:
 		m.track(id)
 	case record.state == idle && !m.committedSince(id, record.at):
 		m.scan.idle = append(m.scan.idle, idleGroup{id: id, since: record.at})

@@ -119,6 +119,9 @@ func (r *Report) checkClaim(p *problems) {
 	if names := r.awaitingNames(); len(names) > 0 {
 		details = append(details, "It stays paused in "+phrase.ShortList(names, ", ")+", where it has no offset.")
 	}
+	if r.IsLimited() {
+		details = append(details, "An operator has limited it to "+FormatLimit(r.Control.Limit.Rate)+".")
+	}
 	p.add(verdict, details...)("run this command again with --bootstrap set to one of those sidecars")
 }
 

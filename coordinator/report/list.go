@@ -57,6 +57,8 @@ type GroupSummary struct {
 
 	// The pauses in force, each with its user and reason.
 	Paused group.PauseEntries `json:"pauses,omitempty"`
+	// Its rate limit, with its user and reason.
+	Limit *group.Limit `json:"limit,omitempty"`
 
 	pauses     group.Pauses
 	isReleased bool
@@ -136,6 +138,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 			overview, _ := s.Overview(id, loop.Topics())
 			entry.pauses = overview.Pauses
 			entry.Paused = overview.PauseEntries
+			entry.Limit = overview.Limit
 		}
 		if exists {
 			entry.LastRebalance = lastRebalanceAt(s, &sum, rebalances.byGroup[id], all.ActiveSince)

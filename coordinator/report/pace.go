@@ -14,7 +14,7 @@ import (
 
 // checkBacklog reports a group that is far behind, but is not known to be losing ground.
 func (r *Report) checkBacklog(p *problems) {
-	if r.Activity == nil || !r.Activity.Backlog || r.Activity.Blocked != nil || len(r.Offsets) == 0 {
+	if r.Activity == nil || !r.Activity.Backlog || r.Activity.Blocked != nil || len(r.Offsets) == 0 || r.IsLimited() {
 		return
 	}
 	worst := slices.MaxFunc(r.Offsets, func(a, b group.OffsetDescription) int {
@@ -62,7 +62,7 @@ func (r *Report) adviseBackfill(add adviceFunc) {
 	for i := range r.Offsets {
 		unread += totalLag(&r.Offsets[i])
 	}
-	if unread >= minBackfillRecords && !r.catchesUpSoon() {
+	if unread >= minBackfillRecords && !r.catchesUpSoon() && !r.IsLimited() {
 		add("if the records' order does not matter, the group can read new ones first while extra workers " +
 			"backfill the rest; if each key must stay in order, stop the group and use 'backfill --by-key', " +
 			"which also spreads a hot partition: " + phrase.SeeHelp("backfill", "docs/guides/backfill.md"))

@@ -65,7 +65,7 @@ type Report struct {
 	// The offsets that have not advanced for some time, although they have lag.
 	Stuck  []lag.Stuck   `json:"stuck,omitempty"`
 	Stalls []lag.Stuck   `json:"stalls,omitempty"` // the offsets at which current or former members have stalled
-	Events []group.Event `json:"events,omitempty"` // its seeks, pauses and resumes, newest last
+	Events []group.Event `json:"events,omitempty"` // its seeks, pauses, resumes and throttles, newest last
 
 	// The most members that a partition without an offset has recently lost.
 	FailedStarts int `json:"failed_starts,omitempty"`

@@ -203,7 +203,7 @@ func (r *Report) checkStatus(p *problems) {
 		return
 	case status == health.StatusUncommitted:
 		verdict = "The group's progress in %d of %s is not known yet, because its members have committed none."
-	case status == health.StatusBehind && len(all) > len(r.stuckWith(lag.OpenTransaction)):
+	case status == health.StatusBehind && len(all) > len(r.stuckWith(lag.OpenTransaction)) && !r.IsLimited():
 		if hot := r.hotPartitions(); len(hot) > 0 {
 			r.reportHotPartitions(hot, p)
 			return
@@ -250,7 +250,7 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 		r.adviseOnGettingPast("if it does fail on a record, ", uncommitted, add)
 	}
 	behind := r.partitionsWithStatus(health.StatusBehind)
-	if len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() {
+	if len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() && !r.IsLimited() {
 		r.adviseOnCapacity(behind[0], add)
 	}
 

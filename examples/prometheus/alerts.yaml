@@ -117,7 +117,7 @@ groups:
 
       - alert: OffsetSidecarLagGrows
         # Status 0 is a group that is paused, fully or in part, and has no worse partition.
-        expr: offset_sidecar_group_lag_seconds_max > 300 and deriv(offset_sidecar_group_lag_sum[10m]) > 0 unless ignoring (topic) offset_sidecar_group_status == 0
+        expr: offset_sidecar_group_lag_seconds_max > 300 and deriv(offset_sidecar_group_lag_sum[10m]) > 0 unless ignoring (topic) (offset_sidecar_group_status == 0 or offset_sidecar_group_rate_limit)
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -132,6 +132,15 @@ groups:
         annotations:
           summary: Group {{ $labels.group }} has been paused, fully or in part, for over an hour.
           do: "`offset-sidecar groups explain {{ $labels.group }}` shows who paused it."
+
+      - alert: OffsetSidecarLongRateLimit
+        # A limit also hides a consumer that hangs.
+        expr: offset_sidecar_group_rate_limit
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Group {{ $labels.group }} has had a rate limit for over an hour.
+          do: "`offset-sidecar groups explain {{ $labels.group }}` shows who set it, and whether the group keeps up."
 
       - alert: OffsetSidecarGroupDoesNotGetOn
         expr: offset_sidecar_group_status >= 5

@@ -33,6 +33,9 @@ tests:
       - {series: 'offset_sidecar_group_lag_sum{job="a", instance="1", group="paused", topic="t"}', values: 0+10x30}
       - {series: 'offset_sidecar_group_lag_seconds_max{job="a", instance="1", group="paused", topic="t"}', values: 400x30}
       - {series: 'offset_sidecar_group_status{job="a", instance="1", group="paused"}', values: 0x30}
+      - {series: 'offset_sidecar_group_lag_sum{job="a", instance="1", group="limited", topic="t"}', values: 0+10x30}
+      - {series: 'offset_sidecar_group_lag_seconds_max{job="a", instance="1", group="limited", topic="t"}', values: 400x30}
+      - {series: 'offset_sidecar_group_rate_limit{job="a", instance="1", group="limited"}', values: 200x30}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 30m, exp_samples: []}
 
@@ -46,16 +49,18 @@ tests:
     promql_expr_test:
       - {expr: 'max_over_time(ALERTS{alertstate="firing"}[20m])', eval_time: 20m, exp_samples: []}
 
-  - name: a pause fires only after an hour
+  - name: a pause or a rate limit fires only after an hour
     interval: 1m
     input_series:
       - {series: 'offset_sidecar_group_status{job="a", instance="1", group="paused"}', values: 0x70}
+      - {series: 'offset_sidecar_group_rate_limit{job="a", instance="1", group="limited"}', values: 200x70}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 59m, exp_samples: []}
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 61m
         exp_samples:
           - {labels: '{alertname="OffsetSidecarLongPause"}', value: 1}
+          - {labels: '{alertname="OffsetSidecarLongRateLimit"}', value: 1}
 
   - name: every other alert fires
     interval: 1m

@@ -192,8 +192,8 @@ func (c *Check) commandError(r *kmsg.IncrementalAlterConfigsRequestResource, val
 
 // commandNeeds returns the operation on the group that a command needs, and the topics on which it needs Read.
 //
-// Asking for a group's state needs Describe. Adopting, handing over, pausing and resuming need Read, with which a
-// client could also remove the group's members. So does adding an event, or a malformed command. Storing an offset, in a
+// Asking for a group's state needs Describe. Adopting, handing over, pausing, resuming and throttling need Read,
+// with which a client could also remove the group's members. So does adding an event, or a malformed command. Storing an offset, in a
 // seek or at the start of a pause, needs what a commit needs.
 func commandNeeds(config kmsg.IncrementalAlterConfigsRequestResourceConfig) (op kmsg.ACLOperation, topics []string) {
 	if config.Name != command.ControlConfig || config.Value == nil {
@@ -209,7 +209,8 @@ func commandNeeds(config kmsg.IncrementalAlterConfigsRequestResourceConfig) (op 
 	}
 
 	stored := cmd.Starts
-	if cmd.Action != group.PauseAction && cmd.Action != group.ResumeAction && !cmd.Action.IsRecordOnly() {
+	movesNothing := cmd.Action == group.PauseAction || cmd.Action == group.ResumeAction || cmd.Action == group.ThrottleAction
+	if !movesNothing && !cmd.Action.IsRecordOnly() {
 		stored = slices.Concat(stored, cmd.Targets)
 	}
 	for _, target := range stored {

@@ -222,6 +222,7 @@ func (s *Sidecar) openProxy() error {
 		Authenticate:     login,
 		CheckACLs:        c.CheckACLs,
 		Filter:           c.Filter,
+		Decoder:          s.upstream.Decoder(),
 		View:             s.view,
 		MaxFrame:         int32(c.MaxFrame),
 		MaxGroupFrame:    maxGroupFrame,

@@ -80,7 +80,10 @@ func (f *Facts) Remember(seen *Observation) Reading {
 
 	reading := f.rememberRecords(seen, hasMoved)
 	isInBacklog := wasInBacklog || f.Records.AreOld
-	if hasAdvanced && isInBacklog {
+	if seen.Limited && f.Owner.IsPresent() {
+		// The owner may be waiting for its turn, so the wait for its commit begins when the limit ends.
+		f.Owner.BusyAt = seen.Scan.Now
+	} else if hasAdvanced && isInBacklog {
 		f.Owner.BusyAt = f.Position.MovedAt
 	}
 	if hasMoved && seen.Offset >= 0 && !seen.isWithheld() {

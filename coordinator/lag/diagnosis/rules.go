@@ -11,6 +11,7 @@ const (
 	CaughtUp
 	Seeking
 	Transaction
+	Limited
 	Moved
 	CrashLoop
 	Queued
@@ -80,6 +81,14 @@ var Rules = [...]struct {
 		Sentence: "If a reader's next record has been in an open transaction for 30 s, it is `behind`.",
 		applies:  func(s *Situation) bool { return s.Next == InTransaction && s.hasReader() },
 		status:   always(health.StatusBehind),
+	},
+
+	Limited: {
+		Name: "Limited",
+		Sentence: "If the group has a rate limit and the partition a reader, it is `behind` if the group's pace is, " +
+			"and otherwise `moving`.",
+		applies: func(s *Situation) bool { return s.Limited && s.hasReader() },
+		status:  func(s *Situation) health.Status { return max(s.Pace.status(), health.StatusMoving) },
 	},
 
 	Moved: {
@@ -170,7 +179,7 @@ var Terms = [...]string{
 	"The *owner* is the member that is assigned the partition. It is *proven* if the partition has an offset, and " +
 		"the member has advanced any offset or follows an owner that was overdue at this one.",
 	"A partition is *stuck* while it has lag and its offset does not move. The *wait* is the part of that time since " +
-		"the owner got the partition, and since it last worked on a backlog.",
+		"the owner got the partition, and since it last worked on a backlog or under a rate limit.",
 	"A partition and its owner are *late* once the wait reaches both 30 s and twice the usual wait for a commit. " +
 		"Without an owner, the time stuck counts as the wait.",
 	"The *usual wait* starts at 0. After a move, it is the wait that has just ended, or half its old value if greater.",

@@ -53,6 +53,16 @@ var examples = []struct {
 		Situation{Next: InTransaction, Stuck: 900 * sec, Unowned: 900 * sec},
 		Verdict{Unread, health.StatusUnread}},
 
+	{"a limited consumer fills a large batch",
+		Situation{Limited: true, Owner: Proven, Next: Readable, Stuck: 900 * sec, Alarm: health.StatusStalled},
+		Verdict{Limited, health.StatusMoving}},
+	{"more arrives than the limit allows",
+		Situation{Limited: true, Owner: Proven, Next: Readable, Pace: FallingBehind},
+		Verdict{Limited, health.StatusBehind}},
+	{"a limited group has lost its consumers",
+		Situation{Limited: true, Next: Readable, Stuck: 900 * sec, Unowned: 900 * sec},
+		Verdict{Unread, health.StatusUnread}},
+
 	{"a slow consumer commits",
 		Situation{Owner: Proven, Moved: true, Trend: FallingBehind},
 		Verdict{Moved, health.StatusBehind}},

@@ -73,6 +73,7 @@ type Observation struct {
 	CommittedAt Time
 	Paused      bool
 	Seeking     bool // a seek withholds the partition
+	Limited     bool // the group has a rate limit
 
 	Owner         string // the id of the member that has the partition, or ""
 	OwnerUnknown  bool   // an empty Owner means nothing, as during a rebalance

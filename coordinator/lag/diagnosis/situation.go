@@ -12,6 +12,7 @@ type Situation struct {
 
 	Paused           bool
 	Seeking          bool
+	Limited          bool
 	Moved            bool // since the previous scan
 	ConsumedRecently bool
 	Next             NextRecord
@@ -67,6 +68,7 @@ func (f *Facts) Measure(seen *Observation, reading *Reading, owner Member, pace 
 		Thresholds:       scan.Thresholds,
 		Paused:           seen.Paused,
 		Seeking:          seen.Seeking,
+		Limited:          seen.Limited,
 		Moved:            reading.moved && seen.Offset >= 0,
 		ConsumedRecently: f.Owner.AdvancedAt > recently || seen.Offset > seen.Log.EndAt(recently),
 		Next:             f.Records.Next,

@@ -29,7 +29,7 @@ var (
 // group.
 func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
 	cmd, err := parseCommand(req)
-	if cmd == nil || cmd.Action.IsRecordOnly() || cmd.Action == group.ResumeAction {
+	if cmd == nil || cmd.Action.IsRecordOnly() || cmd.OnlyLifts() {
 		rt.serveControl(r, req, cmd, err)
 		return
 	}
@@ -99,6 +99,7 @@ func (rt *Router) runCommand(now time.Time, by *group.Client, req *kmsg.Incremen
 	}
 
 	cmd.NeedsPlainRecord = rt.allowsLargeSeeks != nil && !rt.allowsLargeSeeks()
+	cmd.HasUpstreamOffsets = rt.loop.Machine().Owner(id).Transactional()
 	var err error
 	rt.loop.Edit(now, func(editor group.Editor) { err = editor.Run(id, cmd, rt.config.Topics, req.ValidateOnly) })
 	if err == nil && !req.ValidateOnly {
@@ -156,6 +157,9 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	if planned != nil {
 		findStalled = rt.loop.Diagnose(id, planned)
 	}
+	if planned != nil && planned.Action == group.ThrottleAction {
+		described.KeepsPrefetch = rt.state().WhyKeepsPrefetch(id, planned)
+	}
 
 	// The rest takes time for a large group, so it runs outside the event loop.
 	rt.sessions.RunAsync(r, func(context.Context) {
@@ -194,8 +198,7 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) err
 	case cmd.Action.IsRecordOnly():
 		// The change has been made.
 		return nil
-	case cmd.Action == group.ResumeAction && exists:
-		// Nothing may keep an operator from lifting a pause.
+	case cmd.OnlyLifts() && exists:
 		return nil
 	case owner == ownership.Owner{Phase: ownership.Upstream, Reason: ownership.DirectMembers}:
 		return fmt.Errorf("the upstream cluster owns the group, because consumers have joined it directly; "+
@@ -204,7 +207,7 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) err
 	case owner.Phase != ownership.Local:
 		return fmt.Errorf("the upstream cluster owns the group, or it is migrating; "+
 			"stop its consumers instead, or run %s first", phrase.NewCommand("adopt").ForGroups(id).Inline())
-	case owner.Transactional():
+	case owner.Transactional() && cmd.Action != group.ThrottleAction:
 		return errors.New("the group commits offsets in transactions, whose outcome the sidecars do not control; " +
 			"stop its consumers instead")
 	case len(readers) > 0:
@@ -214,6 +217,9 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) err
 		return errUnusedGroup
 	case cmd.Action == group.SeekAction:
 		return rt.checkImported(now, id)
+	case cmd.Action == group.ThrottleAction && !cmd.Force && rt.allowsLimits != nil && !rt.allowsLimits():
+		return errors.New("some sidecars run 0.9.0 or older, which would not slow their pods, and drop the limit if they " +
+			"become active; finish the upgrade first ('offset-sidecar members' lists the versions), or add --force")
 	}
 	return nil
 }

@@ -64,8 +64,9 @@ type Config struct {
 	Logger    *slog.Logger
 	Metrics   *tracing.Metrics
 	Tracer    *tracing.Tracer
-	// AllowsLargeSeeks and AddPods are those of coordinator.Config.
+	// AllowsLargeSeeks, AllowsLimits and AddPods are those of coordinator.Config.
 	AllowsLargeSeeks func() bool
+	AllowsLimits     func() bool
 	AddPods          func(*group.Description)
 }
 
@@ -80,6 +81,7 @@ type Router struct {
 	metrics          *tracing.Metrics
 	tracer           *tracing.Tracer
 	allowsLargeSeeks func() bool
+	allowsLimits     func() bool
 	addPods          func(*group.Description)
 	routing          ownership.Request // reused, so that routing a request does not allocate
 
@@ -113,6 +115,7 @@ func New(c Config) *Router {
 		metrics:          c.Metrics,
 		tracer:           c.Tracer,
 		allowsLargeSeeks: c.AllowsLargeSeeks,
+		allowsLimits:     c.AllowsLimits,
 		addPods:          c.AddPods,
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // Command returns the 'groups' subcommands. Each needs one address: a sidecar's admin or client port, or a broker.
 func Command(p *subcommand.Program) *cli.Command {
-	return subcommand.CommandGroup("groups", "inspect groups, pause them, and reset, export or import their offsets",
+	return subcommand.CommandGroup("groups", "inspect groups, pause or throttle them, and reset, export or import their offsets",
 		slices.Concat(
 			subcommand.Section("Inspect groups", inspectCommands(p)...),
 			subcommand.Section("Change a group", changeCommands(p)...),
@@ -74,6 +74,9 @@ func changeCommands(p *subcommand.Program) []*cli.Command {
 		p.NewCommand("resume GROUP",
 			"let a paused group consume again (dry run without --execute)",
 			groupsPause(group.ResumeAction), pauseFlags(), resumeOnlyFlags),
+		p.NewCommand("throttle GROUP",
+			"limit the records a second that a running group gets (dry run without --execute)",
+			subcommand.WithResult(groupsThrottle), throttleFlags()),
 		withPartialSuccessHelp(p.NewCommand("clone FROM TO",
 			"copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
 			subcommand.WithResult(groupsClone), changeFlags(), waitFlag)),

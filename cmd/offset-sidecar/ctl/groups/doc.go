@@ -39,15 +39,15 @@
 // # Changing a running group
 //
 // The sidecars themselves change a group whose members run. The subcommand sends them a command for a pause (pause.go,
-// pauseoutput.go) or a live seek (live.go, liveoutput.go). It then only watches whether the
+// pauseoutput.go), a rate limit (throttle.go) or a live seek (live.go, liveoutput.go). It then only watches whether the
 // members follow (progress.go, follow.go, partitionseek.go, seekverdict.go), so interrupting it cancels nothing.
 //
-// Both commands name the members that they stop (members.go, impact.go), fit themselves to the group's framework
+// These commands name the members that they stop (members.go, impact.go), fit themselves to the group's framework
 // (frameworks.go), remove only stalled members unless told otherwise (removal.go), and report members that do not
 // survive the change (memberwatch.go).
 //
 // A pause gives offsets to the partitions that lack one (pausestart.go), or a resume reports that they stay paused
-// (pauseawaiting.go). Both wait for Kafka's copy (pausecopy.go).
+// (pauseawaiting.go). They share controlchange.go with a throttle, and like it wait for Kafka's copy (pausecopy.go).
 //
 // # Range files
 //

@@ -15,12 +15,16 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 )
 
 func pauseFlags() []cli.Flag {
-	return slices.Concat(changeFlags(), limitFlags(), []cli.Flag{
+	return slices.Concat(changeFlags(), limitFlags(), followFlags())
+}
+
+// followFlags returns the flags of a command that waits for a rebalance.
+func followFlags() []cli.Flag {
+	return []cli.Flag{
 		&cli.DurationFlag{
 			Name: "release-timeout", DefaultText: releaseTimeoutDefault,
 			Usage: "remove any member that keeps the command waiting for `TIME`",
@@ -29,7 +33,7 @@ func pauseFlags() []cli.Flag {
 			Name: "wait", Value: defaultControlWait,
 			Usage: "with --execute, wait up to `TIME` for the consumers to follow",
 		},
-	})
+	}
 }
 
 func pauseOnlyFlags() []cli.Flag {
@@ -53,24 +57,17 @@ var errPausesOverwrite = errors.New("the active sidecar runs 0.9.0 or older, whe
 
 // pauseChange is a pause or resume of one group. plan sets its fields, and run only reads them.
 type pauseChange struct {
-	progress
-	client *sidecars.Client
-	cmd    group.Command
+	controlChange
 	result *pauseResult
 
-	// keptOut means that the earlier pauses have removed all members.
-	keptOut bool
 	// assignor is the group's protocol name.
 	assignor string
 	// resumed has the partitions that the members should get back after a resume.
 	resumed []group.Partition
 	// stalled has the names of the members in cmd.Stalled.
 	stalled []group.MemberName
-	members *memberWatch
 	// uncommitted has the partitions without an offset that a pause takes from the members, or that a resume covers.
 	uncommitted []uncommitted
-	// planned is the group's state before the command.
-	planned *group.Description
 }
 
 // groupsPause returns the implementation of 'groups pause' or 'groups resume'.
@@ -141,11 +138,9 @@ func parsePauseCommand(c *subcommand.Invocation, action group.Action) (group.Com
 		}
 	}
 
-	if c.IsSet("until") {
-		cmd.Until, err = phrase.ParseFutureTime(c.String("until"), time.Now())
-		if err != nil {
-			return group.Command{}, exit.UsageError(fmt.Errorf("--until: %w", err))
-		}
+	cmd.Until, err = parseUntil(c)
+	if err != nil {
+		return group.Command{}, err
 	}
 
 	cmd.DeadlineMillis = releaseTimeoutMillis(c)
@@ -169,24 +164,18 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		return false, err
 	}
 
-	d, err := p.client.Validate(ctx, p.group, &p.cmd)
-	if errors.Is(err, kerr.GroupIDNotFound) {
-		known, _, _ := p.client.Kafka.FindGroups(ctx, p.group)
-		if isUnlisted := known[p.group].Group == ""; isUnlisted {
-			err = fmt.Errorf("%w%s", err, phrase.DidYouMean(p.group, known.Groups()))
-		}
-	}
+	d, err := p.validate(ctx)
 	if err == nil && !d.KeepsPausesApart {
 		err = p.fitToOverwritingSidecar(d)
 	}
 	if err != nil {
-		return false, fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
+		return false, p.refusal(err)
 	}
 	if err := p.checkTargets(ctx, d); err != nil {
 		return false, err
 	}
 	if err := p.fitToFramework(ctx, d); err != nil {
-		return false, fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
+		return false, p.refusal(err)
 	}
 
 	p.planned = d
@@ -199,7 +188,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	}
 
 	out := p.invocation.Stdout
-	phrase.Fprintf(out, "Pausing %s %s.\n", p.describeScope(), p.until())
+	phrase.Fprintf(out, "Pausing %s %s.\n", p.describeScope(), p.until("groups resume"))
 	p.result.Others = d.Control.Entries.Within(p.cmd.Targets)
 	p.printPauses("Other pauses apply there too, and end on their own terms:", p.result.Others)
 	p.warnAboutFramework(d, group.PauseAction)
@@ -353,7 +342,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 	deadline := time.Now().Add(controlWait(p.invocation))
 	state, err := p.client.Execute(ctx, deadline, p.group, &p.cmd)
 	if err != nil {
-		return fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
+		return p.refusal(err)
 	}
 
 	// The command is now in force, however the wait ends.
@@ -411,42 +400,10 @@ func (p *pauseChange) run(ctx context.Context) error {
 	}
 }
 
-// awaitMembers waits until it is known what a command that has taken effect has done to the members, or until the
-// deadline. It returns the latest state.
-func (p *pauseChange) awaitMembers(
-	ctx context.Context, state *group.Description, deadline time.Time,
-) *group.Description {
-	rejoinBy := time.Now().Add(rejoinGrace)
-	for time.Now().Before(deadline) {
-		isLetIn := p.keptOut && !state.Control.KeepsOut
-		awaitsFirstMember := isLetIn && len(state.Members) == 0 && time.Now().Before(rejoinBy)
-		if awaitsFirstMember {
-			p.announce("rejoin", fmt.Sprintf("waiting up to %v for the consumers to rejoin", rejoinGrace))
-		} else if p.members.isSettled() {
-			break
-		}
-		p.announceMissing(p.members)
-
-		if !nextPoll(ctx, state) {
-			break
-		}
-		next, err := p.poll(ctx, p.client)
-		if err != nil {
-			break
-		}
-		if next != nil {
-			state = next
-			p.members.observe(state)
-		}
-	}
-	return state
-}
-
 // finish reports a command that has taken effect.
 func (p *pauseChange) finish(ctx context.Context, d *group.Description) error {
-	p.printMissing(p.members)
-	if p.members.hasLostAll() {
-		return fmt.Errorf("group %s: %w", phrase.Group(p.group), p.members.lostAllError())
+	if err := p.checkMembers(); err != nil {
+		return err
 	}
 	p.result.Followed = true
 	p.printResult(d)

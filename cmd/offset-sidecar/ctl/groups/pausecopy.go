@@ -10,11 +10,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// A pause or resume of a mirrored group succeeds only once the upstream cluster has the group's pauses, and the first
-// offsets that they have led to. There they survive the loss of the sidecars' disks.
+// A pause, resume or throttle of a mirrored group succeeds only once the upstream cluster has the group's pauses and limit,
+// and the first offsets that the pauses have led to. There they survive the loss of the sidecars' disks.
 
 // awaitCopy waits briefly for that, and returns the latest state.
-func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *group.Description {
+func (p *controlChange) awaitCopy(ctx context.Context, state *group.Description) *group.Description {
 	ctx, cancel := context.WithTimeout(ctx, offsets.CopyWait)
 	defer cancel()
 
@@ -27,20 +27,23 @@ func (p *pauseChange) awaitCopy(ctx context.Context, state *group.Description) *
 	return state
 }
 
-func (p *pauseChange) isBeingCopied(d *group.Description) bool {
+func (p *controlChange) isBeingCopied(d *group.Description) bool {
 	awaitsPauses := d.PauseCopy != nil && d.PauseCopy.Pending
 	return awaitsPauses || (p.hasUncopiedStart(d) && d.OffsetCopy.Problem == "")
 }
 
 // hasUncopiedStart reports whether one of the command's partitions has an offset only in the sidecars.
-func (p *pauseChange) hasUncopiedStart(d *group.Description) bool {
+func (p *controlChange) hasUncopiedStart(d *group.Description) bool {
+	if p.cmd.Action == group.ThrottleAction {
+		return false
+	}
 	return d.OffsetCopy != nil && slices.ContainsFunc(d.OffsetCopy.Pending, func(o group.UnmirroredOffset) bool {
 		return o.Stored < 0 && anyCovers(p.cmd.Targets, o.Topic, o.Partition)
 	})
 }
 
 // copyError returns an error unless the upstream cluster has the change, or the group is not mirrored.
-func (p *pauseChange) copyError(ctx context.Context, d *group.Description) error {
+func (p *controlChange) copyError(ctx context.Context, d *group.Description) error {
 	var problem string
 	switch {
 	case d.PauseCopy.Problem != "":
@@ -53,7 +56,7 @@ func (p *pauseChange) copyError(ctx context.Context, d *group.Description) error
 	}
 
 	err := fmt.Errorf("the %s is in force, but stored only in the sidecars, and is lost if they all lose their disks: %s",
-		p.cmd.Action, problem)
+		p.cmd.Action.Noun(), problem)
 	if server, _ := p.client.Identify(ctx, p.group); server != nil && server.IsUnmirrored() {
 		p.invocation.Warnf("%v\n", err)
 		return nil

@@ -43,17 +43,6 @@ func (p *pauseChange) printResult(d *group.Description) {
 	}
 }
 
-// timeoutError explains a command that has not taken effect by the end of --wait.
-func (p *pauseChange) timeoutError(d *group.Description) error {
-	why := "the rebalance has not finished"
-	if waiting := blockers(d); len(waiting) > 0 {
-		why = "the group still waits for " + memberNames(waiting) + "; restart any that is blocked"
-	}
-	return fmt.Errorf("group %s: the %s is stored and stays in force, but after --wait %v %s (%s)",
-		phrase.Group(p.group), p.cmd.Action, controlWait(p.invocation), why,
-		seeCommand(p.invocation, "explain", p.group))
-}
-
 // printPauses prints pauses with their users and reasons under a heading, unless there are none.
 func (p *pauseChange) printPauses(heading string, pauses group.PauseEntries) {
 	if len(pauses) > 0 {
@@ -104,16 +93,7 @@ func pauseArgs(e group.PauseEntry) []string {
 		args = append(args, arg)
 	}
 
-	if !e.Until.IsZero() {
-		args = append(args, "--until", e.Until.Format(time.RFC3339Nano))
-	}
-	if e.User != "" {
-		args = append(args, "--user", e.User)
-	}
-	if e.Reason != "" {
-		args = append(args, "--reason", e.Reason)
-	}
-	return args
+	return append(args, restoringArgs(e.Until, e.Author)...)
 }
 
 // describeScope names what the command applies to.
@@ -122,14 +102,6 @@ func (p *pauseChange) describeScope() string {
 		return p.describe(p.cmd.Targets)
 	}
 	return p.describe(p.cmd.Targets) + ", except " + report.PauseScope(group.PauseEntry{Targets: p.cmd.Except}) + ","
-}
-
-// until returns when the pause ends, for a message.
-func (p *pauseChange) until() string {
-	if p.cmd.Until.IsZero() {
-		return "until 'offset-sidecar groups resume'"
-	}
-	return fmt.Sprintf("until %s (in %v)", p.cmd.Until.Format(time.RFC3339), time.Until(p.cmd.Until).Round(time.Second))
 }
 
 // describe names targets for a message.

@@ -133,7 +133,7 @@ func writeRows(w io.Writer, rows []offsetRow, detail string) {
 	fmt.Fprintln(w)
 }
 
-// memberImpact is what a live seek, a pause or a resume means for a group's members.
+// memberImpact is what a live seek, a pause, a resume or a throttle means for a group's members.
 type memberImpact struct {
 	// The group's id.
 	Group string `json:"group"`

@@ -1,0 +1,234 @@
+package proxy
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/pace"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A Fetch is a limited group's if it comes from the client of a member, and names one of the group's topics. The client
+// then gets the first records of the broker's response once it is its connection's turn, and asks for the rest again.
+
+const (
+	// A response waits for its turn as long as the request lets a broker wait, but within these limits. The lower one keeps
+	// a client from fetching in a tight loop. A response that misses its turn is empty.
+	minTurnWait = 250 * time.Millisecond
+	maxTurnWait = time.Second
+
+	topicLookupInterval = 2 * time.Second
+)
+
+// pacer spaces out the records of one group in this pod.
+type pacer struct {
+	pace.Limiter
+
+	mu       sync.Mutex
+	turns    uint64
+	lastTurn map[fetchedPartition]uint64
+}
+
+func newPacer() *pacer { return &pacer{lastTurn: map[fetchedPartition]uint64{}} }
+
+// sort puts the partitions first whose turn was longest ago, because only the first with records may get any.
+func (p *pacer) sort(topics []kmsg.FetchRequestTopic) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	lastTurn := func(t kmsg.FetchRequestTopic, partition kmsg.FetchRequestTopicPartition) uint64 {
+		return p.lastTurn[fetchedPartition{t.Topic, t.TopicID, partition.Partition}]
+	}
+	for _, t := range topics {
+		rand.Shuffle(len(t.Partitions), func(i, j int) { t.Partitions[i], t.Partitions[j] = t.Partitions[j], t.Partitions[i] })
+		slices.SortStableFunc(t.Partitions, func(a, b kmsg.FetchRequestTopicPartition) int {
+			return cmp.Compare(lastTurn(t, a), lastTurn(t, b))
+		})
+	}
+	slices.SortStableFunc(topics, func(a, b kmsg.FetchRequestTopic) int {
+		return cmp.Compare(lastTurn(a, a.Partitions[0]), lastTurn(b, b.Partitions[0]))
+	})
+}
+
+func (p *pacer) noteTurns(partitions []fetchedPartition) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, partition := range partitions {
+		p.turns++
+		p.lastTurn[partition] = p.turns
+	}
+}
+
+// limitedFetch is a Fetch of a limited group that awaits its response.
+type limitedFetch struct {
+	conn     *conn
+	pacer    *pacer
+	offsets  map[fetchedPartition]int64
+	isShrunk bool // it asks for fewer bytes than the client does
+	deadline time.Time
+}
+
+// limitFetch sends the next request, a Fetch, if it is a limited group's. Otherwise it stays in the buffer.
+func (c *conn) limitFetch(h wire.RequestHeader, total int) (handled bool, err error) {
+	sender := c.clientOf(h)
+	round := c.proxy.limits.round.Load()
+	limits := c.proxy.limitsOf(clientKey{sender.ID, sender.Host})
+	if len(limits) == 0 || total > int(c.proxy.config.MaxGroupFrame) {
+		return false, nil
+	}
+	if err := c.in.fill(total); err != nil {
+		return false, err
+	}
+	frame := c.in.buffered()[4:total]
+	req, ok := request{RequestHeader: h, frame: frame}.decode().(*kmsg.FetchRequest)
+	if !ok || c.mayInvolveOffsetsTopic(h, total) && c.proxy.config.Topic.MayConcern(h.APIKey, frame[h.Length:]) {
+		return false, nil
+	}
+
+	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.FetchRequestTopic) bool { return len(t.Partitions) == 0 })
+	i := slices.IndexFunc(limits, func(l groupLimit) bool { return c.proxy.namesAny(req, l.Topics) })
+
+	// A request in a fetch session does not name all its partitions (KIP-227). The first one of the next session will.
+	mayHideTopics := round != c.limitRound
+	c.limitRound = round
+	if req.SessionEpoch > 0 && (i >= 0 || mayHideTopics) {
+		wire.BreakFetchSession(h.APIVersion, frame[h.Length:])
+		return false, nil
+	}
+	if i < 0 {
+		return false, nil
+	}
+
+	fetch := &limitedFetch{conn: c, pacer: limits[i].pacer}
+	fetch.prepare(req)
+	return true, c.sendFilteredFetch(h, req, total, fetch.trim)
+}
+
+// limitsOf returns copies of the limits of the groups in which a client has a member.
+func (p *Proxy) limitsOf(client clientKey) (limits []groupLimit) {
+	p.limits.mu.Lock()
+	defer p.limits.mu.Unlock()
+	for _, l := range p.limits.limits {
+		if slices.Contains(p.limitedClients(l.Group), [2]string{client.id, client.host}) {
+			limits = append(limits, *l)
+		}
+	}
+	return limits
+}
+
+// namesAny reports whether a request names one of some topics. An id counts as theirs until it has been looked up.
+func (p *Proxy) namesAny(req *kmsg.FetchRequest, topics []string) bool {
+	return slices.ContainsFunc(req.Topics, func(t kmsg.FetchRequestTopic) bool {
+		name, isKnown := t.Topic, t.Topic != ""
+		if !isKnown {
+			name, isKnown = p.upstream.TopicName(t.TopicID)
+		}
+		if !isKnown && p.limits.mayLookUpTopic() {
+			p.upstream.Refresh(nil, [][16]byte{t.TopicID}, func(error) {})
+		}
+		return !isKnown || slices.Contains(topics, name)
+	})
+}
+
+func (t *limitTable) mayLookUpTopic() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if time.Since(t.lookedUpAt) < topicLookupInterval {
+		return false
+	}
+	t.lookedUpAt = time.Now()
+	return true
+}
+
+// prepare makes a request ask for about one turn's records, without a fetch session.
+func (f *limitedFetch) prepare(req *kmsg.FetchRequest) {
+	f.deadline = time.Now().Add(min(max(millis(req.MaxWaitMillis), minTurnWait), maxTurnWait))
+	f.offsets = map[fetchedPartition]int64{}
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			f.offsets[fetchedPartition{t.Topic, t.TopicID, p.Partition}] = p.FetchOffset
+		}
+	}
+
+	f.pacer.sort(req.Topics)
+	req.SessionEpoch = -1
+	req.MaxBytes = min(req.MaxBytes, pace.MaxFetchBytes)
+	if recordBytes := f.conn.recordBytes.Load(); recordBytes > 0 {
+		req.MaxBytes = min(req.MaxBytes, pace.FetchBytes(f.pacer.Step(), recordBytes))
+		f.isShrunk = true
+	}
+	req.MinBytes = min(req.MinBytes, 1)
+}
+
+// trim cuts a response to one turn's records. The function that it returns waits for that turn.
+func (f *limitedFetch) trim(resp *kmsg.FetchResponse) (hold func()) {
+	room := f.pacer.Step()
+	var records, backlog int64
+	var served []fetchedPartition
+	f.eachPartition(resp, func(at fetchedPartition, p *kmsg.FetchResponseTopicPartition) {
+		backlog += max(0, p.LastStableOffset-f.offsets[at])
+		if records >= room {
+			f.withhold(resp, at, p)
+			return
+		}
+		served = append(served, at)
+		records += f.trimPartition(resp, at, p, room-records)
+	})
+
+	return func() {
+		ctx, cancel := context.WithDeadline(f.conn.ctx, f.deadline)
+		defer cancel()
+		if records == 0 || f.pacer.Await(ctx, &f.conn.turn, records, max(backlog, records)) {
+			f.pacer.noteTurns(served)
+			return
+		}
+		f.eachPartition(resp, func(at fetchedPartition, p *kmsg.FetchResponseTopicPartition) { f.withhold(resp, at, p) })
+	}
+}
+
+// trimPartition leaves up to room records in a partition of a response, and returns their number.
+func (f *limitedFetch) trimPartition(
+	resp *kmsg.FetchResponse, at fetchedPartition, p *kmsg.FetchResponseTopicPartition, room int64,
+) int64 {
+	sent := p.RecordBatches
+	recordBytes := pace.RecordBytes(p)
+	records := pace.Trim(f.conn.proxy.config.Decoder, p, f.offsets[at], room)
+
+	// If only empty or partial batches have come, the next request asks for as much as it would without a limit.
+	switch {
+	case records > 0:
+		f.conn.recordBytes.Store(recordBytes)
+	case len(p.RecordBatches) > 0:
+	case len(sent) > 0 && !f.isShrunk:
+		p.RecordBatches = bytes.Clone(sent)
+	case len(sent) > 0:
+		f.conn.recordBytes.Store(0)
+		f.withhold(resp, at, p)
+	}
+	return records
+}
+
+func (f *limitedFetch) eachPartition(
+	resp *kmsg.FetchResponse, visit func(fetchedPartition, *kmsg.FetchResponseTopicPartition),
+) {
+	for _, t := range resp.Topics {
+		for i, p := range t.Partitions {
+			if p.ErrorCode == 0 {
+				visit(fetchedPartition{t.Topic, t.TopicID, p.Partition}, &t.Partitions[i])
+			}
+		}
+	}
+}
+
+// withhold removes all records from a partition of a response.
+func (f *limitedFetch) withhold(resp *kmsg.FetchResponse, at fetchedPartition, p *kmsg.FetchResponseTopicPartition) {
+	p.RecordBatches = []byte{}
+	quirks.HideLogEnd(resp, p, f.offsets[at])
+}
