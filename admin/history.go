@@ -54,6 +54,7 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	if query.Has("events") {
 		history.Events = history.AllEvents()
 		history.Commits = []group.Commit{}
+		history.Releases = lag.WithoutWork(history.Releases)
 		s.respond(w, r, history, nil, func(w io.Writer) {
 			_ = WriteEvents(w, history.Events)
 			_ = WriteReleases(w, history.Releases)

@@ -11,14 +11,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// WriteReleases writes a group's releases as a table after an empty line, or nothing if there are none.
+// WriteReleases writes a group's releases as a table after an empty line, and then their commands, or nothing if there are none.
 func WriteReleases(w io.Writer, releases []lag.Release) error {
 	if len(releases) == 0 {
 		return nil
 	}
 
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "\nRELEASE\tFIRST JOINED\tLAST LEFT\tTO REPLAY WHAT IT PROCESSED (a preview until you add --execute after --live)")
+	fmt.Fprintln(t, "\nRELEASE\tFIRST JOINED\tLAST LEFT\tRECORDS\tPARTITIONS")
 	for _, r := range releases {
 		joined := phrase.ExactTime(r.Joined)
 		if r.JoinedEarlier {
@@ -28,7 +28,24 @@ func WriteReleases(w io.Writer, releases []lag.Release) error {
 		if !r.Left.IsZero() {
 			left = phrase.ExactTime(r.Left)
 		}
-		phrase.Fprintf(t, "%s\t%s\t%s\t%s\n", DescribeRelease(&r), joined, left, DescribeUndo(&r))
+		records := phrase.Thousands(r.Records)
+		if !r.Complete {
+			records += " or more"
+		}
+		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", DescribeRelease(&r), joined, left, records, cmp.Or(r.Partitions, "-"))
+	}
+
+	fmt.Fprintln(t, "\nTo repeat a release's records, rewind its partitions with 'undo' "+
+		"(a preview until you add --execute after undo),\nor save the output of 'range' as a file for 'backfill'.")
+	for _, r := range releases {
+		phrase.Fprintf(t, "\n%s:\n", DescribeRelease(&r))
+		if !r.Complete && r.NoUndo != r.Incomplete {
+			phrase.Fprintf(t, "  its records are not known exactly: %s\n", r.Incomplete)
+		}
+		phrase.Fprintf(t, "  %s\n", DescribeUndo(&r))
+		if r.Range != "" {
+			phrase.Fprintf(t, "  %s\n", r.Range)
+		}
 	}
 	return t.Flush()
 }

@@ -14,7 +14,7 @@ import (
 // What follows "--" is a group's id, so the flag cannot be appended.
 func TestReleasesSayWhereExecuteIsAFlag(t *testing.T) {
 	h := lag.CommitHistory{Group: "-dash", Now: time.Now()}
-	h.AddReleases([]group.Release{{Joined: h.Now}})
+	h.AddReleases([]group.Release{{Joined: h.Now, Complete: true}}, nil)
 	h.SuggestUndos(nil)
 
 	var out strings.Builder

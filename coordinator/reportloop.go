@@ -49,10 +49,11 @@ func (c *Coordinator) serveReport(r *Request) {
 	var all *report.List
 	var owner ownership.Owner
 	events := c.state.Lookup(group.EventsRecord, req.Resources[0].ResourceName) // decoded off the loop
-	releases := c.state.Lookup(group.ReleasesRecord, req.Resources[0].ResourceName)
+	var releases group.ReleasesSnapshot
 	switch resource := &req.Resources[0]; {
 	case resource.ConfigNames[0] == api.HistoryConfig: // read below
 		owner = c.ownership.Owner(resource.ResourceName)
+		releases = c.state.SnapshotReleases(resource.ResourceName)
 	case resource.ResourceName == "" && resource.ConfigNames[0] == api.ReportConfig:
 		all = c.newReportList()
 	default:
@@ -84,9 +85,10 @@ func (c *Coordinator) serveReport(r *Request) {
 			var history *lag.CommitHistory
 			history, err = lag.ReadCommitHistory(c.log, resource.ResourceName)
 			history.AddEvents(group.DecodeEvents(events))
-			history.AddReleases(group.DecodeReleases(releases))
 			history.Upstream = owner.Phase != ownership.Local || owner.Transactional()
 			history.Transactional = owner.Transactional()
+			history.AddReleases(releases.Decode())
+			history.CountFromLogStarts(activeCtx, c.upstream)
 			value = history
 		}
 		result := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType,

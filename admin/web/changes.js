@@ -1,19 +1,21 @@
 // The list of a group's releases, and of who paused, rewound or deleted it.
-import { el } from '/dashboard/dom.js'
+import { el, muted } from '/dashboard/dom.js'
 import { command } from '/dashboard/command.js'
 import { foldOlder } from '/dashboard/events.js'
-import { capitalize, exactTime } from '/dashboard/format.js'
+import { capitalize, count, exactTime } from '/dashboard/format.js'
 import { eventText, releaseName } from '/dashboard/markers.js'
 
-const item = (className, when, ...children) =>
-  el('li', { className }, el('div', { className: 'muted' }, when), el('div', {}, ...children))
+const note = text => muted('div', text)
+const item = (className, when, ...children) => el('li', { className }, note(when), el('div', {}, ...children))
 
 const releaseItem = r => item('release', (r.joined_earlier ? 'before ' : '') + exactTime(r.joined),
   'Release with ', el('bdi', {}, releaseName(r)),
   ' first joined, and ' + (r.left ? 'last left at ' + exactTime(r.left) : 'is still running'),
-  el('div', { className: 'muted' },
-    r.undo ? 'To replay what it processed (a preview until you add --execute after --live):' : `No undo: ${r.no_undo}.`),
-  r.undo && command(r.undo))
+  el('div', {}, count(r.records, 'record'), r.partitions && ' in ' + r.partitions, r.incomplete && ', or more: ' + r.incomplete),
+  note(r.undo ? 'To replay them (a preview until you add --execute after undo):' : `No undo: ${r.no_undo}.`),
+  r.undo && command(r.undo),
+  r.range && note('To list them for a backfill:'),
+  r.range && command(r.range))
 
 // changeItems renders a report's events and releases, newest first.
 export const changeItems = ({ events, releases }) => foldOlder([

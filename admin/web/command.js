@@ -1,5 +1,5 @@
 // Renders shell commands with a copy button, alone or within advice.
-import { el } from '/dashboard/dom.js'
+import { el, muted } from '/dashboard/dom.js'
 import { capitalize } from '/dashboard/format.js'
 
 // topicFlag selects a topic, or one of its partitions. Only the sidecar quotes names: quoted is from its response.
@@ -17,7 +17,7 @@ export const command = text => el('div', { className: 'command' },
 // step renders a piece of advice: its text, its command if it has one, and what to fill in there.
 export const step = s => !s.command ? [capitalize(s.text)] : [capitalize(s.text) + ':', command(s.command_line),
   ...(s.command.placeholders ?? []).map(p =>
-    el('div', { className: 'muted' }, 'Replace ', el('code', {}, p.name), ` with ${p.meaning}.`))]
+    muted('div', 'Replace ', el('code', {}, p.name), ` with ${p.meaning}.`))]
 
 async function copy({ target: button }) {
   const code = button.previousSibling

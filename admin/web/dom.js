@@ -18,6 +18,8 @@ export function el(tag, props, ...children) {
   return element
 }
 
+export const muted = (tag, ...children) => el(tag, { className: 'muted' }, ...children)
+
 // svgEl creates an SVG element.
 export function svgEl(tag, attrs, ...children) {
   const element = document.createElementNS('http://www.w3.org/2000/svg', tag)

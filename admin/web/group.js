@@ -1,5 +1,5 @@
 // The lower part of a group's page: partitions, members, recent events and the full explanation.
-import { el } from '/dashboard/dom.js'
+import { el, muted } from '/dashboard/dom.js'
 import { step } from '/dashboard/command.js'
 import { rebalanceItems, rejectionItems } from '/dashboard/events.js'
 import { barWidth, count, duration, number, sum, time } from '/dashboard/format.js'
@@ -85,7 +85,7 @@ function topicSection(g, name, offsets, owners, maxLag, render) {
   const headings = columns.map(([text, className]) => el('th', { scope: 'col', role: 'columnheader', className }, text))
   const lag = sum(offsets.map(o => o.lag)), omitted = offsets.filter(o => o.offset < 0 && o.end > (o.start ?? 0)).length
   const out = section(
-    el('span', {}, name, ' ', lag == null ? '' : el('span', { className: 'muted' }, 'lag\u00a0', totalLag(lag, omitted))),
+    el('span', {}, name, ' ', lag == null ? '' : muted('span', 'lag\u00a0', totalLag(lag, omitted))),
     el('table', { className: 'partitions', role: 'table', ariaLabel: 'Partitions of ' + name },
       el('thead', { role: 'rowgroup' }, el('tr', { role: 'row' }, ...headings)),
       el('tbody', { role: 'rowgroup' }, ...rows)))

@@ -1,5 +1,5 @@
 // The headline and the group table, with filtering, sorting and paging.
-import { $, el, setChildren, setText } from '/dashboard/dom.js'
+import { $, el, muted, setChildren, setText } from '/dashboard/dom.js'
 import { command } from '/dashboard/command.js'
 import { duration, number, rate, sum, time } from '/dashboard/format.js'
 import { pauseNotes } from '/dashboard/pauses.js'
@@ -50,8 +50,8 @@ const ownerText = g => g.home === 'here' ? '' : ownerOf(g) + (g.home_reason ? ` 
 function causeCell(g) {
   const cause = causeOf(g), since = g.status_since ? time(g.status_since, true) : ''
   return [cause && el('div', { title: cause }, cause, ' ', el('small', {}, since)),
-    pauseOf(g) && el('p', { className: 'muted' }, pauseOf(g)),
-    ...pauseNotes(g.pauses, g.limit).map(note => el('p', { className: 'muted' }, note))]
+    pauseOf(g) && muted('p', pauseOf(g)),
+    ...pauseNotes(g.pauses, g.limit).map(note => muted('p', note))]
 }
 
 // Each column has a heading, a class, the key to sort by, and its content. A phone omits those with the class "wide".

@@ -1,11 +1,11 @@
 // Shows a group's offsets at a point in time, and the command that resets the group to them.
-import { $, el, setChildren } from '/dashboard/dom.js'
+import { $, el, muted, setChildren } from '/dashboard/dom.js'
 import { command } from '/dashboard/command.js'
 import { ago, count, exactTime, number } from '/dashboard/format.js'
 
 const maxPartitions = 200
 
-const note = text => el('p', { className: 'muted' }, text)
+const note = text => muted('p', text)
 
 // showPoint renders a point of the lag history: its time, lag and offsets, and the reset command, whose time goes
 // between the two parts of undo. members is the current member count, followsLive is true if they can follow a live
@@ -20,7 +20,7 @@ export function showPoint(point, { undo, members, followsLive, markers, unpin })
     el('p', {}, el('b', {}, exactTime(point.at)), `, ${ago(point.at)}: `,
       el('b', {}, point.lag == null ? 'lag unknown' : `lag ${number(point.lag)}`), ' · ',
       unpin ? el('button', { type: 'button', className: 'muted', onclick: unpin }, 'unpin (Esc)')
-        : el('span', { className: 'muted' }, 'click to pin')),
+        : muted('span', 'click to pin')),
   ]
   if (!unpin) return setChildren($('point'), out) // more would move the page under the pointer
   out.push(...markers.map(m => el('p', { className: { rebalance: 'warn', crash: 'bad' }[m.kind] ?? '' }, m.text)))
@@ -34,7 +34,7 @@ export function showPoint(point, { undo, members, followsLive, markers, unpin })
   } else if (known.length) {
     out.push(note('There is no command for this point, because the sidecars have no history of these offsets.'))
   }
-  const offsetItem = p => el('li', {}, el('span', { className: 'muted' }, p.partition + ': '), number(p.offset))
+  const offsetItem = p => el('li', {}, muted('span', p.partition + ': '), number(p.offset))
   const topics = [...Map.groupBy(known, p => p.topic)].map(([topic, partitions]) =>
     el('div', {}, el('b', {}, topic), el('ul', {}, ...partitions.slice(0, maxPartitions).map(offsetItem)),
       partitions.length > maxPartitions ? note(`and ${number(partitions.length - maxPartitions)} more`) : ''))

@@ -1,5 +1,5 @@
 // The next records of a partition, which are fetched only on request. Their contents only ever become text nodes.
-import { el, get } from '/dashboard/dom.js'
+import { el, get, muted } from '/dashboard/dom.js'
 import { command, topicFlag } from '/dashboard/command.js'
 import { count, exactTime } from '/dashboard/format.js'
 
@@ -50,7 +50,7 @@ const recordItem = (r, peek) => el('li', {},
     Date.parse(r.time) > 0 ? el('span', {}, exactTime(r.time)) : ''),
   r.shortened && el('details', {}, el('summary', {}, 'Shortened: show all'),
     r.long_value && el('pre', {}, r.long_value),
-    el('p', { className: 'muted' }, 'To print the whole record, with its key and headers:'),
+    muted('p', 'To print the whole record, with its key and headers:'),
     command(peek(`--offset ${r.offset} --count 1 -o json `))))
 
 // recordsPanel renders a partition's records and the command that prints them. It returns null while collapsed.
@@ -62,7 +62,7 @@ export function recordsPanel({ group, quoted }, o) {
   const more = { type: 'button', disabled: state.loading, onclick: () => loadPage(group, o, state) }
   return el('div', {},
     state.records?.length ? el('ol', {}, ...state.records.map(r => recordItem(r, peek))) : '',
-    state.message ? el('p', { className: 'muted' }, state.message) : '',
+    state.message ? muted('p', state.message) : '',
     state.next < state.end ? el('p', {}, el('button', more, 'More records')) : '',
     command(peek('')))
 }

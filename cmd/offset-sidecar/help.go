@@ -55,12 +55,16 @@ offset-sidecar groups peek billing --topic orders:2 --count 20`,
 
 	"groups range": `
 # Save the offsets that a bad release has processed, for a backfill
+offset-sidecar groups range analytics --release 7d9f8b6c5d >bad.json
+# The same for a period
 offset-sidecar groups range analytics --processed --from 14:05 --to 14:35 >gap.json`,
 
 	"groups undo": `
 # Preview a rewind of the running group to its offsets of 14:05, and then apply it
 offset-sidecar groups undo shipping --to 14:05 --live
-offset-sidecar groups undo shipping --to 14:05 --live --execute`,
+offset-sidecar groups undo shipping --to 14:05 --live --execute
+# Rewind only the partitions that a bad release has read, to its first record in each
+offset-sidecar groups undo shipping --release 7d9f8b6c5d --live`,
 
 	"groups seek": `
 # Get past a bad record at offset 17 of partition 2, while the group runs

@@ -5,6 +5,8 @@ import (
 	"iter"
 	"math"
 	"unique"
+
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // group holds everything known about one group id. Its durable state is the latest value of each of its records, stored
@@ -71,7 +73,30 @@ func (g *group) offsetsFrom(name string, partition int32) iter.Seq2[*topicOffset
 
 type partitionOffset struct {
 	partition int32
-	value     []byte // OffsetCommitValue
+	// writerMark stands for a committer whose next commit needs no change of the spans, unless it is a rewind. It is not
+	// replicated, and takes no memory beside the partition.
+	writerMark uint32
+	value      []byte // OffsetCommitValue
+}
+
+// offset returns the offset in the value without decoding the rest, or noOffset.
+func (p *partitionOffset) offset() int64 {
+	r := kbin.Reader{Src: p.value}
+	r.Int16()
+	if offset := r.Int64(); r.Ok() {
+		return max(offset, noOffset)
+	}
+	return noOffset
+}
+
+// offsetIn returns a partition's entry, or nil. g may be nil. The result is valid until the next record is applied.
+func (g *group) offsetIn(p Partition) *partitionOffset {
+	if g != nil {
+		if t := g.topic(p.Topic); t != nil {
+			return t.list.get(p.Index)
+		}
+	}
+	return nil
 }
 
 func (p partitionOffset) key() int32 { return p.partition }
@@ -116,6 +141,8 @@ func (s *State) Record(key []byte) []byte {
 		return s.table(RecordKind(k.keyType))[string(k.group)]
 	case keyBase:
 		return s.bases[string(k.group)][Partition{string(k.topic), k.partition}]
+	case keySpans:
+		return s.spans[string(k.group)][Partition{string(k.topic), k.partition}]
 	}
 
 	g := s.groups[string(k.group)]
@@ -153,6 +180,8 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 		previous = swapIn(s.table(RecordKind(k.keyType)), string(k.group), value)
 	case keyBase:
 		previous = s.bases.swap(k, value)
+	case keySpans:
+		previous = s.spans.swap(k, value)
 	default:
 		previous = s.swapGroupRecord(k, value)
 	}
@@ -228,7 +257,7 @@ func (g *group) swapOffset(k recordKey, value []byte) (previous []byte) {
 		previous = p.value
 		p.value = value
 	} else if value != nil {
-		t.list.insert(partitionOffset{k.partition, value})
+		t.list.insert(partitionOffset{partition: k.partition, value: value})
 	}
 
 	if value == nil {

@@ -19,28 +19,8 @@ type Base struct {
 // BaseAt returns the base of a partition whose upstream offset is known.
 func BaseAt(offset int64) Base { return Base{offset, offset} }
 
-// basesPerRecord is how many consecutive partitions share a record. A record for each would triple the log's traffic.
-const basesPerRecord = 64
-
-// baseRecords holds the values of the base records, by group and by the first partition of each.
-type baseRecords map[string]map[Partition][]byte
-
-// swap implements State.swap for these records.
-func (all baseRecords) swap(k recordKey, value []byte) (previous []byte) {
-	id := string(k.group)
-	if all[id] == nil {
-		all[id] = map[Partition][]byte{}
-	}
-
-	previous = swapIn(all[id], Partition{string(k.topic), k.partition}, value)
-	if len(all[id]) == 0 {
-		delete(all, id)
-	}
-	return previous
-}
-
 // baseBlock is a decoded base record.
-type baseBlock [basesPerRecord]Base
+type baseBlock [partitionsPerRecord]Base
 
 func decodeBases(value []byte) *baseBlock {
 	var block baseBlock
@@ -88,7 +68,7 @@ func (s *State) Bases(id string) map[Partition]Base {
 
 // Base returns one partition's base. It is on the path of every commit, and does not allocate.
 func (s *State) Base(id string, p Partition) Base {
-	position := p.Index % basesPerRecord
+	position := p.Index % partitionsPerRecord
 	r := kbin.Reader{Src: s.bases[id][Partition{p.Topic, p.Index - position}]}
 	if len(r.Src) == 0 || r.Int16() != baseVersion {
 		return BaseAt(-1)
@@ -120,7 +100,7 @@ func (e Editor) updateBases(id string, offsets []Offset, update func(b *Base, of
 		if !o.isValid() {
 			continue
 		}
-		first := Partition{o.Topic, o.Index - o.Index%basesPerRecord}
+		first := firstInRecord(o.Partition)
 		if blocks[first] == nil {
 			blocks[first] = decodeBases(e.s.bases[id][first])
 		}
@@ -143,7 +123,6 @@ func (e Editor) DeleteBases(id string) {
 
 func (e Editor) putBases(id string, first Partition, value []byte) {
 	if !bytes.Equal(e.s.bases[id][first], value) {
-		key := kbin.AppendInt32(kbin.AppendString(groupKey(keyBase, id), first.Topic), first.Index)
-		e.s.put(privatePartition, key, value)
+		e.s.put(privatePartition, blockRecordKey(keyBase, id, first), value)
 	}
 }

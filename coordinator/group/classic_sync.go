@@ -95,6 +95,7 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 	c.endRebalance(s, Assigned)
 	s.putGroupRecord(c.group, keyGroup, value)
 	for _, m := range c.members {
+		m.release.noteAssignment(s, c.group.id)
 		if s.completeParkedSync(m, syncResponse(c, m, m.sync.version)) {
 			s.resetSession(m)
 			control.noteSync(m.id)

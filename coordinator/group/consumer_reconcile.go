@@ -32,6 +32,9 @@ func (g *consumerGroup) reconcile(s *State, m *consumerMember, report memberRepo
 
 	partitionsChanged := !slices.Equal(next.assigned, m.assigned)
 	g.setAssignment(s, m, next, report.seenEpoch)
+	if partitionsChanged {
+		m.release.noteAssignment(s, g.group.id)
+	}
 	return partitionsChanged
 }
 

@@ -286,7 +286,7 @@ func (c *control) describe() *Control {
 	}
 
 	for m := range c.group.machine().eachMember() {
-		if c.revocation.isHolder(m.id) || c.ownsAny(m.id, c.withholds) || c.keepsPaused(m.id) {
+		if c.revocation.isHolder(m.id) || c.group.ownsAny(m.id, c.withholds) || c.keepsPaused(m.id) {
 			snapshot.Holding = append(snapshot.Holding, m.name())
 		}
 	}

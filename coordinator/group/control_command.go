@@ -68,6 +68,8 @@ type Target struct {
 	Skipped int64 `json:"skipped,omitempty"`
 	// OnlyForward means that a seek keeps the group's offset, if its consumers get past Offset before that is written.
 	OnlyForward bool `json:"only_forward,omitempty"`
+	// OnlyBack means that a seek uses the group's offset instead, if that is below Offset by then.
+	OnlyBack bool `json:"only_back,omitempty"`
 }
 
 // AllPartitions is the Partition of a Target that covers a topic or the whole group.

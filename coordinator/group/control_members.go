@@ -12,8 +12,8 @@ import (
 
 // ownsAny reports whether a member's assignment, or what it has yet to revoke, has a partition that matches. This is
 // the coordinator's view: a classic member may still be following an earlier assignment.
-func (c *control) ownsAny(member string, matches func(Partition) bool) bool {
-	switch g := c.group.machine().(type) {
+func (g *group) ownsAny(member string, matches func(Partition) bool) bool {
+	switch g := g.machine().(type) {
 	case *classicGroup:
 		if m := g.byID[member]; m != nil {
 			return assignsAny(m.assignment, matches)
@@ -64,7 +64,7 @@ func (c *control) decodedAssignment(m *member) decodedAssignment {
 
 // ownedBy returns the partitions for which owns is true.
 func (c *control) ownedBy(member string) (owned []Partition) {
-	c.ownsAny(member, func(p Partition) bool {
+	c.group.ownsAny(member, func(p Partition) bool {
 		owned = append(owned, p)
 		return false
 	})

@@ -25,12 +25,13 @@
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
 //	ownership             edit, base, start, consumer_handover, static_handover
 //	diagnostics           activity, cause, classic_cause, commithistory, departures, describe, jumps, overview,
-//	                      rejection, release, release_name, replacement
+//	                      rejection, replacement
+//	releases              release, release_name, span, span_{record,report,writes}
 //
 // Plumbing:
 //
 //	state machine    state, step, apply, types, grouptype, errors, leavereason, requesttopics, size
-//	record formats   record, recordtypes, classic_record, consumer_record, public
+//	record formats   record, recordtypes, block, classic_record, consumer_record, public
 //	data structures  sorted, timer, classic_metadata
 //
 // # Durable state and runtime state

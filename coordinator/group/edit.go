@@ -294,6 +294,11 @@ func (e Editor) storeOffset(id string, o Offset, source offsetSource) bool {
 		c.idConfirmedAt = c.committedAt
 	}
 
+	if source == fromSidecars {
+		e.s.noteMove(id, o.Partition, o.TopicID, o.Offset)
+	} else {
+		e.s.noteImport(id, o)
+	}
 	e.s.put(e.s.partitionOf(id), appendOffsetKey(nil, id, o.Topic, o.Index), c.encode())
 	return true
 }

@@ -95,7 +95,7 @@ func (s *State) expireOffsets() {
 	}
 
 	s.expireOrphanedEvents()
-	s.expireOrphanedReleases()
+	s.expireReleases()
 	s.sweep = sweep{}
 	s.timers.arm(&s.sweepTimer, s.now, s.cfg.OffsetsRetentionCheck)
 }

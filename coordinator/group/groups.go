@@ -82,6 +82,7 @@ func (s *State) deleteGroup(g *group) {
 	s.beforeDelete(Deletion{Group: g.id})
 	var keys [][]byte
 	for t, p := range g.allOffsets() {
+		s.noteMove(g.id, Partition{t.name(), p.partition}, [16]byte{}, noOffset)
 		keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
 	}
 

@@ -135,7 +135,7 @@ func (c *control) finishDroppingPrefetch(s *State, isRevoked func(Partition) boo
 		return
 	}
 	for m := range c.group.machine().eachMember() {
-		if c.ownsAny(m.id, func(p Partition) bool { return c.revokes(p) && !isRevoked(p) }) {
+		if c.group.ownsAny(m.id, func(p Partition) bool { return c.revokes(p) && !isRevoked(p) }) {
 			return
 		}
 	}

@@ -39,7 +39,7 @@ func TestSortedListStaysSorted(t *testing.T) {
 				p.value = []byte{byte(i)}
 				model[n] = byte(i)
 			default:
-				list.list.insert(partitionOffset{n, []byte{byte(i)}})
+				list.list.insert(partitionOffset{partition: n, value: []byte{byte(i)}})
 				model[n] = byte(i)
 			}
 			if i%500 == 0 || len(model) < 3 {

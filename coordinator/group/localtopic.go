@@ -168,8 +168,10 @@ func MergeLocal(relayed, local kmsg.Response) kmsg.Response {
 // deleteOffset emits a tombstone for an offset. Unless the offset is in the local topic, the deletion is also recorded
 // for the upstream cluster.
 func (s *State) deleteOffset(g *group, key []byte) {
-	if k, _ := parseKey(key); !s.isLocalTopic(string(k.topic)) {
+	k, _ := parseKey(key)
+	if !s.isLocalTopic(string(k.topic)) {
 		s.beforeDelete(Deletion{Group: g.id})
 	}
+	s.noteMove(g.id, Partition{string(k.topic), k.partition}, [16]byte{}, noOffset)
 	s.put(g.partition, key, nil)
 }

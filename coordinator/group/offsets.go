@@ -174,6 +174,10 @@ func (s *State) commitValid(
 	partition := privatePartition // until the first offset needs the group's own
 	stored := uint32(0)
 	control := s.controls[req.Group]
+	var by committer
+	if !s.duplicate && code == 0 {
+		by = s.committerOf(req.Group, req.MemberID)
+	}
 	for i := range req.Topics {
 		topic := s.incarnation(topics[i].name, topics[i].id)
 		before := stored
@@ -214,6 +218,7 @@ func (s *State) commitValid(
 				partition = s.partitionOf(req.Group)
 			}
 			name := topics[i].name
+			s.noteCommit(req.Group, Partition{name, p.Partition}, &c, by)
 			key := appendOffsetKey(make([]byte, 0, 10+len(req.Group)+len(name)), req.Group, name, p.Partition)
 			s.put(partition, key, c.encode())
 			stored++

@@ -71,7 +71,7 @@ func (c *control) spares(g *classicGroup, member string) bool {
 		return false
 	}
 	hasDeadline := c.Removal.Covers(member) || c.isRevoking()
-	if hasDeadline || c.ownsAny(member, c.pauses) {
+	if hasDeadline || c.group.ownsAny(member, c.pauses) {
 		return false
 	}
 
@@ -95,7 +95,7 @@ func (c *control) pausesAreFollowed() bool {
 	}
 
 	for m := range c.group.machine().eachMember() {
-		if c.ownsAny(m.id, c.pauses) || c.keepsPaused(m.id) {
+		if c.group.ownsAny(m.id, c.pauses) || c.keepsPaused(m.id) {
 			return false
 		}
 	}
@@ -107,7 +107,7 @@ func (c *control) pausesAreFollowed() bool {
 func (c *control) isLateForPause(s *State, member string) bool {
 	g, isClassic := c.group.machine().(*classicGroup)
 	if !isClassic {
-		return c.ownsAny(member, c.pauses)
+		return c.group.ownsAny(member, c.pauses)
 	}
 	if g.timeInState(s) < c.Removal.Deadline() {
 		return false

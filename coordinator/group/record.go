@@ -36,6 +36,7 @@ const (
 	keyDenial       int16 = 1020
 	keyRewinds      int16 = 1021
 	keyReleases     int16 = 1022
+	keySpans        int16 = 1023
 )
 
 // Versions of the values that are written.
@@ -47,6 +48,7 @@ const (
 	lastUsedVersion int16 = 1
 	departedVersion int16 = 1
 	baseVersion     int16 = 1
+	spansVersion    int16 = 1
 )
 
 // Tagged fields of an OffsetCommitValue. Tag 0 is Kafka's. The private tags are far above any that Kafka is likely to
@@ -101,7 +103,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	r := kbin.Reader{Src: key}
 	k.keyType = r.Int16()
 	switch k.keyType {
-	case keyOffset, keyBase:
+	case keyOffset, keyBase, keySpans:
 		k.group = shortBytes(&r)
 		k.topic = shortBytes(&r)
 		k.partition = r.Int32()

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"cmp"
 	"iter"
 	"slices"
@@ -10,7 +11,8 @@ import (
 )
 
 // The releases record says when each release of a group's application first joined and last left. Requests only note
-// their member's release. A timer then updates the record, so that a heartbeat never waits for replication.
+// their member's release. A timer then updates the record and starts the spans (span.go), so that a heartbeat never waits
+// for replication.
 
 const (
 	maxReleases       = 32  // per group
@@ -46,10 +48,14 @@ type Release struct {
 	JoinedEarlier bool `json:"joined_earlier,omitempty"`
 	// IncludesOthers is set if the entry also stands for later releases, which did not fit into the list.
 	IncludesOthers bool `json:"includes_others,omitempty"`
+	// Complete is set while the sidecars have recorded the offsets of all its work.
+	Complete bool `json:"complete,omitempty"`
 }
 
-// DecodeReleases returns the releases in the value of a ReleasesRecord, in the order in which they first joined.
-func DecodeReleases(value []byte) (releases []Release) {
+// decodeReleases returns the releases in the value of a ReleasesRecord, in the order in which they first joined.
+//
+// A release is Complete only if the value says so. Version 0.9.0, which records no spans, drops that key when it is active.
+func decodeReleases(value []byte) (releases []Release) {
 	decodeJSON(value, &releases)
 	return releases
 }
@@ -59,9 +65,12 @@ type memberRelease struct {
 	id    ReleaseID // zero until the member has sent a request through a sidecar whose revision is known
 	since time.Time // of its first request from this origin
 	from  origin
+	mark  uint32 // see committer
 
-	isInherited bool // it was consuming before this activation could see it
-	isFirst     bool // its release was added to the record because of this member
+	hasSpans         bool // its partitions have been given to its release
+	hasUnseenCommits bool // it has committed before its release was known
+	isInherited      bool // it was consuming before this activation could see it
+	isFirst          bool // its release was added to the record because of this member
 }
 
 // origin is a client together with one run of its sidecar.
@@ -95,7 +104,8 @@ func (m *memberRelease) note(s *State) {
 
 	if id != m.id {
 		m.id = id
-		s.checkReleases(api.GroupsOf(s.in.Request)[0])
+		m.mark = s.newWriterMark()
+		m.noteAssignment(s, api.GroupsOf(s.in.Request)[0])
 	}
 }
 
@@ -135,7 +145,7 @@ func (c *releaseChecks) expire(s *State) {
 
 // inheritReleases is called for each group that an activation loads.
 func (s *State) inheritReleases(g *group) {
-	for m := range g.memberReleases() {
+	for _, m := range g.memberReleases() {
 		m.isInherited = true
 	}
 	if s.Lookup(ReleasesRecord, g.id) != nil {
@@ -143,19 +153,19 @@ func (s *State) inheritReleases(g *group) {
 	}
 }
 
-// memberReleases iterates over the releases of a group's members, in no particular order. g may be nil.
-func (g *group) memberReleases() iter.Seq[*memberRelease] {
-	return func(yield func(*memberRelease) bool) {
+// memberReleases iterates over the ids and releases of a group's members, in no particular order. g may be nil.
+func (g *group) memberReleases() iter.Seq2[string, *memberRelease] {
+	return func(yield func(string, *memberRelease) bool) {
 		switch machine := g.machine().(type) {
 		case *classicGroup:
 			for _, m := range machine.members {
-				if !yield(&m.release) {
+				if !yield(m.id, &m.release) {
 					return
 				}
 			}
 		case *consumerGroup:
 			for _, m := range machine.byID {
-				if !yield(&m.release) {
+				if !yield(m.id, &m.release) {
 					return
 				}
 			}
@@ -163,14 +173,38 @@ func (g *group) memberReleases() iter.Seq[*memberRelease] {
 	}
 }
 
-// updateReleases brings a group's releases record up to date with its members.
+// releaseOf returns a member's release, or nil if there is no such member. g may be nil.
+func (g *group) releaseOf(member string) *memberRelease {
+	switch machine := g.machine().(type) {
+	case *classicGroup:
+		if m := machine.byID[member]; m != nil {
+			return &m.release
+		}
+	case *consumerGroup:
+		if m := machine.byID[member]; m != nil {
+			return &m.release
+		}
+	}
+	return nil
+}
+
+// updateReleases brings a group's releases record, and its spans, up to date with its members.
 func (s *State) updateReleases(id string) {
-	releases := DecodeReleases(s.Lookup(ReleasesRecord, id))
+	g := s.groups[id]
+	releases := decodeReleases(s.Lookup(ReleasesRecord, id))
 	now := storedTime(s.now)
 
+	// Nothing says who committed the offsets that a group had before the first partition was given to a release.
+	hasKnownStart := slices.ContainsFunc(releases, func(r Release) bool { return !r.JoinedEarlier })
+	hasUnrecordedPast := g != nil && !g.offsets.empty() && s.spans[id] == nil && !hasKnownStart
+
 	running := map[ReleaseID][]*memberRelease{}
-	for m := range s.groups[id].memberReleases() {
+	for member, m := range g.memberReleases() {
 		running[m.id] = append(running[m.id], m)
+		if !m.hasSpans && m.id != (ReleaseID{}) {
+			s.startSpans(g, member, m.id)
+			m.hasSpans = true
+		}
 	}
 
 	// A member whose release is still unknown may be the last of any release.
@@ -179,20 +213,12 @@ func (s *State) updateReleases(id string) {
 
 	for i := range releases {
 		r := &releases[i]
-		members := running[r.ReleaseID]
-		delete(running, r.ReleaseID)
-
-		switch {
-		case len(members) > 0:
-			r.Left = time.Time{}
-
-			// An inherited member may be heard only after a new one has added their release.
-			if slices.ContainsFunc(members, isFirst) && slices.ContainsFunc(members, isInherited) {
-				r.JoinedEarlier = true
-			}
-		case r.Left.IsZero() && !hasUnknown:
+		if members := running[r.ReleaseID]; len(members) > 0 {
+			r.updateFrom(members)
+		} else if r.Left.IsZero() && !hasUnknown {
 			r.Left = now
 		}
+		delete(running, r.ReleaseID)
 
 		// After a failover to a sidecar with a slower clock, the release's commits would seem to precede it.
 		if r.Joined.After(now) {
@@ -200,51 +226,98 @@ func (s *State) updateReleases(id string) {
 		}
 	}
 
-	// Nothing says who committed the offsets that a group had before its first release was recorded.
-	g := s.groups[id]
-	hasUnrecordedPast := len(releases) == 0 && g != nil && !g.offsets.empty()
-
 	var added []Release
 	for _, members := range running {
 		first := slices.MinFunc(members, func(a, b *memberRelease) int { return a.since.Compare(b.since) })
 		first.isFirst = true
-		added = append(added, Release{
-			ReleaseID: first.id, Joined: storedTime(first.since),
-			JoinedEarlier: hasUnrecordedPast || slices.ContainsFunc(members, isInherited),
-		})
+		r := Release{ReleaseID: first.id, Joined: storedTime(first.since), JoinedEarlier: hasUnrecordedPast, Complete: true}
+		r.updateFrom(members)
+		added = append(added, r)
 	}
 	slices.SortFunc(added, func(a, b Release) int { return cmp.Or(a.Joined.Compare(b.Joined), cmp.Compare(a.Name, b.Name)) })
 
+	releases, successors := trimReleases(append(releases, added...), now)
+	if len(successors) > 0 {
+		s.replaceWriters(id, successors)
+	}
+	s.putReleases(id, releases)
+}
+
+// updateFrom applies what a running release's members show.
+func (r *Release) updateFrom(members []*memberRelease) {
+	r.Left = time.Time{}
+
+	// An inherited member may be heard only after a new one has added their release.
+	if slices.ContainsFunc(members, isFirst) && slices.ContainsFunc(members, isInherited) {
+		r.JoinedEarlier = true
+	}
+	if r.JoinedEarlier || slices.ContainsFunc(members, hasUnseenCommits) {
+		r.Complete = false
+	}
+}
+
+func isFirst(m *memberRelease) bool          { return m.isFirst }
+func isInherited(m *memberRelease) bool      { return m.isInherited }
+func hasUnseenCommits(m *memberRelease) bool { return m.hasUnseenCommits }
+
+func (s *State) putReleases(id string, releases []Release) {
 	var value []byte
-	if releases = trimReleases(append(releases, added...), now); len(releases) > 0 {
+	if len(releases) > 0 {
 		value = encodeJSON(releases)
 	}
 	Editor{s}.Put(ReleasesRecord, id, value)
 }
 
-func isFirst(m *memberRelease) bool     { return m.isFirst }
-func isInherited(m *memberRelease) bool { return m.isInherited }
+// noteUnseenCommits records that any of a group's releases may have committed offsets that its spans lack.
+func (s *State) noteUnseenCommits(id string) {
+	// An import calls this for each partition.
+	value := s.Lookup(ReleasesRecord, id)
+	if !bytes.Contains(value, []byte(`"complete":`)) {
+		return
+	}
+
+	releases := decodeReleases(value)
+	for i := range releases {
+		releases[i].Complete = false
+	}
+	s.putReleases(id, releases)
+}
 
 // storedTime returns a time with the precision of a commit's, in a form that encodes the same on every sidecar.
 func storedTime(t time.Time) time.Time { return time.UnixMilli(t.UnixMilli()).UTC() }
 
 // trimReleases drops the releases that left before the commit history starts. While too many remain, it merges one into
 // its predecessor, so that a crash loop with ever new names cannot push out its own start.
-func trimReleases(releases []Release, now time.Time) []Release {
+//
+// successors has the release into which each removed one is merged, or zero.
+func trimReleases(releases []Release, now time.Time) (_ []Release, successors map[ReleaseID]ReleaseID) {
+	successors = map[ReleaseID]ReleaseID{}
 	releases = slices.DeleteFunc(releases, func(r Release) bool {
-		return !r.Left.IsZero() && now.Sub(r.Left) > keepEventsFor
+		isExpired := !r.Left.IsZero() && now.Sub(r.Left) > keepEventsFor
+		if isExpired {
+			successors[r.ReleaseID] = ReleaseID{}
+		}
+		return isExpired
 	})
 
 	for len(releases) > maxReleases {
 		i := releaseToMerge(releases)
-		into := &releases[i-1]
+		merged, into := releases[i], &releases[i-1]
 		into.IncludesOthers = true
-		if !into.Left.IsZero() && releases[i].Left.After(into.Left) {
-			into.Left = releases[i].Left
+		into.Complete = into.Complete && merged.Complete
+		if !into.Left.IsZero() && merged.Left.After(into.Left) {
+			into.Left = merged.Left
+		}
+
+		successors[merged.ReleaseID] = into.ReleaseID
+		for earlier, successor := range successors {
+			if successor == merged.ReleaseID {
+				successors[earlier] = into.ReleaseID
+			}
 		}
 		releases = slices.Delete(releases, i, i+1)
 	}
-	return releases
+	return releases, successors
 }
 
 // releaseToMerge returns the index of the release that has left, and had joined soonest after its predecessor. If all
@@ -261,11 +334,17 @@ func releaseToMerge(releases []Release) int {
 	return best
 }
 
-// expireOrphanedReleases deletes the releases of groups that no longer exist.
-func (s *State) expireOrphanedReleases() {
+// expireReleases deletes the releases of groups that no longer exist, and the spans that are of no more use.
+func (s *State) expireReleases() {
+	hasBudget := func() bool { return len(s.effects.Records)+len(s.spanEdits) < maxSweepRecords }
 	for id := range s.table(ReleasesRecord) {
-		if g := s.groups[id]; (g == nil || !g.exists()) && len(s.effects.Records) < maxSweepRecords {
-			Editor{s}.Put(ReleasesRecord, id, nil)
+		if g := s.groups[id]; (g == nil || !g.exists()) && hasBudget() {
+			s.putReleases(id, nil)
+		}
+	}
+	for id := range s.spans {
+		if hasBudget() {
+			s.expireSpans(id)
 		}
 	}
 }

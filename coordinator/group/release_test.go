@@ -43,6 +43,7 @@ func TestClientIDsOfOneReleaseHaveOneName(t *testing.T) {
 type releaseWorld struct {
 	t         *testing.T
 	state     *State
+	topic     *oneTopic
 	now       time.Time
 	revisions map[string]string
 	epochs    map[string]int32
@@ -52,7 +53,9 @@ var releasesBegin = time.UnixMilli(1e12)
 
 func newReleaseWorld(t *testing.T) *releaseWorld {
 	w := &releaseWorld{t: t, now: releasesBegin, revisions: map[string]string{}, epochs: map[string]int32{}}
+	w.topic = &oneTopic{id: [16]byte{1}, partitions: 1}
 	cfg := DefaultConfig()
+	cfg.Catalog = w.topic
 	cfg.Revision = func(via string) (string, bool) {
 		revision, isKnown := w.revisions[via]
 		return revision, isKnown
@@ -80,7 +83,7 @@ func (w *releaseWorld) send(member string, epoch int32) Effects {
 		req.SubscribedTopicNames = []string{"t"}
 	}
 
-	effects := w.state.Step(w.now, Input{Call: 1, Request: req, Client: Client{ID: member, Via: member}})
+	effects := w.state.Step(w.now, Input{Call: 1, Request: req, Client: Client{ID: member, Via: member}, Topics: w.topic})
 	response := effects.Replies[0].Response.(*kmsg.ConsumerGroupHeartbeatResponse)
 	if response.ErrorCode != 0 {
 		w.t.Fatalf("%s got error %d", member, response.ErrorCode)
@@ -99,7 +102,7 @@ func (w *releaseWorld) heartbeat(member string) Effects { return w.send(member, 
 func (w *releaseWorld) leave(member string)             { w.send(member, leaveEpoch) }
 
 func (w *releaseWorld) releases() (all []string) {
-	for _, r := range DecodeReleases(w.state.Lookup(ReleasesRecord, "g")) {
+	for _, r := range decodeReleases(w.state.Lookup(ReleasesRecord, "g")) {
 		text := fmt.Sprint(r.Name, " ", r.Joined.Sub(releasesBegin), "..")
 		if !r.Left.IsZero() {
 			text += r.Left.Sub(releasesBegin).String()

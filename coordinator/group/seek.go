@@ -111,7 +111,7 @@ func (c *control) startRevocation(s *State, certainty assignmentCertainty) {
 	case *consumerGroup:
 		// KIP-848 members are never holders: they own a partition until they report that they have revoked it.
 		for id, m := range g.byID {
-			if m.isClassic() && (inDoubt || c.ownsAny(id, c.revokes)) {
+			if m.isClassic() && (inDoubt || c.group.ownsAny(id, c.revokes)) {
 				c.revocation.addHolder(id)
 			}
 		}
@@ -129,7 +129,7 @@ func (c *control) mayHavePosition(g *classicGroup, m *member) bool {
 	}
 
 	// A cooperative member may still be revoking a partition that is no longer in its assignment.
-	return c.ownsAny(m.id, c.revokes) || reportsOwned(m.protocols, c.revokes)
+	return c.group.ownsAny(m.id, c.revokes) || reportsOwned(m.protocols, c.revokes)
 }
 
 // noteJoin updates the revocation from the partitions that a classic member's join lists as owned. c may be nil.
@@ -151,7 +151,7 @@ func (c *control) noteSync(member string) {
 	if c == nil || !c.revocation.isIn(member, holding) {
 		return
 	}
-	if !c.ownsAny(member, c.revokes) {
+	if !c.group.ownsAny(member, c.revokes) {
 		c.revocation.markNotified(member)
 	}
 }
@@ -253,6 +253,7 @@ func (c *control) writeSeek(s *State, seek *Seek) {
 	if stored, ok := c.storedOffset(s, seek); ok {
 		seek.updateFrom(stored.offset)
 	}
+	s.noteMove(c.group.id, seek.partition(), seek.topicID(), seek.Offset)
 	s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Offset, seek.Metadata)
 	seek.becomeWritten(s.now)
 
@@ -305,7 +306,7 @@ func (c *control) isLateForSeek(s *State, member string) bool {
 	if g, isClassic := c.group.machine().(*classicGroup); isClassic {
 		return g.timeInState(s) >= c.seekDeadline() && g.waitsFor(member)
 	}
-	return c.revocation.isHolder(member) || c.ownsAny(member, c.revokes)
+	return c.revocation.isHolder(member) || c.group.ownsAny(member, c.revokes)
 }
 
 // noteRemoved lists a late member in the control record, for the operator and for wasRemoved.

@@ -187,6 +187,7 @@ func (c *control) storeDeferred(s *State, seek *Seek) {
 // raiseStoredOffset stores an offset, unless the stored one has since been deleted, imported, or advanced as far.
 func (c *control) raiseStoredOffset(s *State, seek *Seek, offset int64, metadata string) {
 	if stored, exists := c.storedOffset(s, seek); exists && !stored.imported && stored.offset < offset {
+		// The open span is the reader's, because a deferred commit is dropped when the reader changes.
 		s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), offset, metadata)
 	}
 }

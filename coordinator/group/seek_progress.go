@@ -140,6 +140,9 @@ func (seek *Seek) updateFrom(stored int64) {
 	if seek.OnlyForward {
 		seek.Offset = max(seek.Offset, stored)
 	}
+	if seek.OnlyBack {
+		seek.Offset = min(seek.Offset, stored)
+	}
 }
 
 // becomeWritten records that the seek's offset is stored.

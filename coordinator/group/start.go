@@ -9,6 +9,7 @@ func (e Editor) StartAt(id string, p Partition, offset int64, topics Topics) int
 	if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !topic.replaces(&c, p.Index) {
 		return c.offset
 	}
+	s.noteStart(id, p, topic.id, offset)
 	s.storeOffset(id, p, topic, offset, "")
 	return offset
 }

@@ -54,12 +54,14 @@ type State struct {
 	sessions          sessionTable
 	groupsWithRecords map[string]bool // groups that have type-specific records, unlike the many simple groups
 	tables            recordTables
-	bases             baseRecords
+	bases             blockRecords
+	spans             blockRecords
 	catalog           Catalog
 	snapshots         Snapshots // if nil, topics are identified only by id
 	deleteHook        func(time.Time, Editor, Deletion)
-	keyCount          int // number of keys that have a record
-	bytes             int // approximate memory used by records (size.go)
+	keyCount          int    // number of keys that have a record
+	bytes             int    // approximate memory used by records (size.go)
+	lastWriterMark    uint32 // counts on across activations, because the offsets keep their marks
 
 	// Runtime state, reset on deactivation.
 	active         bool
@@ -74,6 +76,7 @@ type State struct {
 	controls       map[string]*control           // by group
 	controlChanges uint64
 	releaseChecks  releaseChecks
+	outsiderMark   uint32 // the committer.mark of clients outside their groups
 
 	// State of the current Step or Tick.
 	now             time.Time
@@ -83,6 +86,7 @@ type State struct {
 	problem         Problem         // why the request was rejected
 	dirtyGroups     []*classicGroup // with deferred records, each listed once
 	changedControls []*control
+	spanEdits       spanEdits
 }
 
 // NewState returns an empty, inactive State.
@@ -92,7 +96,8 @@ func NewState(cfg Config) *State {
 		cfg:               cfg,
 		groups:            map[string]*group{},
 		groupsWithRecords: map[string]bool{},
-		bases:             baseRecords{},
+		bases:             blockRecords{},
+		spans:             blockRecords{},
 		sessions:          sessionTable{map[Session]*sessionEntry{}, btree.NewG(treeDegree, writtenBefore)},
 		timers:            newTimers(),
 		catalog:           cmp.Or(cfg.Catalog, Catalog(noCatalog{})),
@@ -117,6 +122,7 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 	s.begin(now)
 	s.active = true
 	s.term = term
+	s.outsiderMark = s.newWriterMark()
 	for _, e := range s.sessions.byID {
 		if e.state.term == term {
 			s.seq = max(s.seq, e.state.seq)
@@ -153,6 +159,7 @@ func (s *State) Deactivate() {
 	s.controls = nil
 	s.changedControls = nil
 	s.releaseChecks = releaseChecks{}
+	s.spanEdits = nil
 
 	for _, g := range s.groups {
 		g.runtime = nil

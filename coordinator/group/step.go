@@ -94,6 +94,7 @@ func (s *State) begin(now time.Time) {
 func (s *State) finish() Effects {
 	s.flushGroups()
 	s.flushControls()
+	s.flushSpans()
 	eff := s.effects
 	s.effects = Effects{}
 	s.in = Input{}

@@ -72,7 +72,7 @@ func (h *CommitHistory) Sample(since, until time.Time, step time.Duration, curre
 	}
 
 	sampled := &History{Group: h.Group, Now: h.Now, Moments: []time.Time{}, Partitions: []PartitionHistory{},
-		More: max(0, len(byPartition)-maxHistoryPartitions), Releases: ReleasesBetween(h.Releases, since, until)}
+		More: max(0, len(byPartition)-maxHistoryPartitions), Releases: WithoutWork(ReleasesBetween(h.Releases, since, until))}
 	if n := len(h.Commits); n > 0 {
 		sampled.Oldest = h.Commits[n-1].At
 	}

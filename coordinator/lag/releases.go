@@ -2,9 +2,13 @@ package lag
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -12,158 +16,219 @@ import (
 // ClockSkew is how far apart the clocks of the sidecars and the brokers may be.
 const ClockSkew = time.Second
 
-// Release is a release of a group's application, with the way to replay what it has processed.
+// logStartTimeout limits the lookup that only makes a count more exact.
+const logStartTimeout = time.Second
+
+// Release is a release of a group's application, with what it has processed and the ways to repeat that.
 type Release struct {
 	group.Release
-	UndoTo time.Time `json:"undo_to,omitzero"`  // the time for 'groups undo --to' that replays all it may have processed
-	Undo   string    `json:"undo,omitempty"`    // the command line that previews that undo
-	NoUndo string    `json:"no_undo,omitempty"` // why there is no such undo
+	Topics     []TopicPartitions `json:"topics,omitempty"`     // the partitions in which it has committed records
+	Partitions string            `json:"partitions,omitempty"` // the same as a short text
+	Records    int64             `json:"records"`              // the number of offsets that it has committed there
+	// Work has those offsets. A list of events omits it.
+	Work []group.Work `json:"work,omitempty"`
+
+	// Incomplete says why the sidecars may not know all that it has processed.
+	Incomplete string    `json:"incomplete,omitempty"`
+	UndoTo     time.Time `json:"undo_to,omitzero"`  // a time for 'groups undo --to' that replays all it may have processed
+	Undo       string    `json:"undo,omitempty"`    // the command line that previews a replay of its records
+	NoUndo     string    `json:"no_undo,omitempty"` // why there is no such undo
+	Range      string    `json:"range,omitempty"`   // the command line that prints them as a range file, if they are known
 }
 
-// AddReleases adds a group's releases, which must be oldest first. Call it before the commits are filtered.
-func (h *CommitHistory) AddReleases(releases []group.Release) {
-	if len(releases) == 0 {
-		return
+// TopicPartitions is some partitions of a topic.
+type TopicPartitions struct {
+	Topic      string  `json:"topic"`      // the topic's name
+	Partitions []int32 `json:"partitions"` // their numbers, in order
+}
+
+// String returns the partitions as a value of --topic, or their number if there are many.
+func (t TopicPartitions) String() string {
+	const maxListed = 12
+	if len(t.Partitions) > maxListed {
+		return t.Topic + " (" + phrase.Quantity(len(t.Partitions), "partition") + ")"
 	}
 
-	commits := slices.Clone(h.Commits)
-	slices.Reverse(commits)
-	slices.SortStableFunc(commits, byTime)
+	var numbers []string
+	for _, index := range t.Partitions {
+		numbers = append(numbers, fmt.Sprint(index))
+	}
+	return t.Topic + ":" + strings.Join(numbers, ",")
+}
 
-	for _, stored := range slices.Backward(releases) {
-		r := Release{Release: stored}
-		if r.JoinedEarlier {
-			r.NoUndo = "it may have run before the sidecars first saw it"
-		} else if r.UndoTo = replayTime(commits, r.Joined, cmp.Or(r.Left, h.Now)); r.UndoTo.IsZero() {
-			r.NoUndo = "the group was rewound while it ran, and no single time has the lowest offset of every partition"
+// AddReleases adds a group's releases, which must be oldest first. Call it once the commits and the group's owner are
+// known, and before the commits are filtered.
+func (h *CommitHistory) AddReleases(releases []group.Release, work map[group.ReleaseID][]group.Work) {
+	for i, stored := range slices.Backward(releases) {
+		r := Release{Release: stored, Work: work[stored.ReleaseID], Incomplete: h.whyIncomplete(stored)}
+		r.Complete = r.Incomplete == ""
+		r.summarize(nil)
+
+		r.NoUndo = r.Incomplete
+		for _, start := range h.timesBefore(stored, releases[:i]) {
+			r.NoUndo = h.whyUnsafe(start, cmp.Or(r.Left, h.Now))
+			if r.NoUndo == "" {
+				r.UndoTo = start
+				break
+			}
+		}
+		if r.Complete {
+			r.NoUndo = ""
 		}
 		h.Releases = append(h.Releases, r)
 	}
 }
 
-// SuggestUndos adds to each release the command that replays it. flags make that command reach the sidecars.
-func (h *CommitHistory) SuggestUndos(flags []string) {
+func (h *CommitHistory) whyIncomplete(r group.Release) string {
+	switch {
+	case h.Transactional:
+		return "the group commits in transactions, which Kafka stores"
+	case h.Upstream:
+		return "Kafka coordinates the group"
+	case r.JoinedEarlier:
+		return "it may have run before the sidecars first saw it"
+	case !r.Complete:
+		return "since it first joined, the group has had commits that the sidecars could not attribute to a release, " +
+			"as in Kafka or under version 0.9.0"
+	}
+	return ""
+}
+
+// timesBefore returns times at which a release had not yet joined, the better one first. earlier has the releases that
+// joined before it.
+func (h *CommitHistory) timesBefore(r group.Release, earlier []group.Release) []time.Time {
+	if r.JoinedEarlier {
+		// If the sidecars were recording releases before a gap, it has joined during that gap.
+		if last := h.LastOwnCommit(r.Joined); len(earlier) > 0 && earlier[0].Joined.Before(last) {
+			return []time.Time{last}
+		}
+		return nil
+	}
+
+	// An undo may also go by the broker's clock. Before an import, the sidecars' history has a gap.
+	before := r.Joined.Add(-ClockSkew)
+	for _, c := range h.Commits {
+		if c.Imported && c.At.After(before) && !c.At.After(r.Joined) {
+			before = c.At
+		}
+	}
+	return []time.Time{before, r.Joined}
+}
+
+// LastOwnCommit returns the time of the last commit up to until that the sidecars did not find in Kafka, or zero.
+func (h *CommitHistory) LastOwnCommit(until time.Time) time.Time {
+	for _, c := range h.Commits {
+		if !c.Imported && c.Offset >= 0 && !c.At.After(until) {
+			return c.At
+		}
+	}
+	return time.Time{}
+}
+
+// whyUnsafe returns why an undo to a time would not replay all that was processed from then until another, or "".
+func (h *CommitHistory) whyUnsafe(from, until time.Time) string {
+	offsets := map[group.Partition]int64{}
+	for _, c := range h.AsOf(from) {
+		offsets[c.TopicPartition()] = c.Offset
+	}
+	isRewindPastStart := func(c group.Commit) bool {
+		return c.At.After(from) && !c.At.After(until) && c.Offset >= 0 && c.Offset < offsets[c.TopicPartition()]
+	}
+
+	switch {
+	case len(offsets) == 0:
+		return "the history has no offsets from before it"
+	case slices.ContainsFunc(h.Commits, isRewindPastStart):
+		return "the group was rewound past its start while it ran"
+	}
+	return ""
+}
+
+// summarize derives Topics, Partitions and Records from Work. Without the start of a log, it counts from the first commit there.
+func (r *Release) summarize(logStarts map[TopicPartition]int64) {
+	r.Topics = nil
+	r.Records = 0
+	for _, w := range r.Work {
+		var records int64
+		for _, offsets := range w.Committed {
+			records += offsets[1] - offsets[0]
+		}
+		if start, isKnown := logStarts[TopicPartition{w.Topic, w.Partition}]; isKnown && w.FromStartOfLog {
+			records += max(0, w.Committed[0][0]-start)
+		}
+		if records == 0 {
+			continue
+		}
+
+		r.Records += records
+		if n := len(r.Topics); n == 0 || r.Topics[n-1].Topic != w.Topic {
+			r.Topics = append(r.Topics, TopicPartitions{Topic: w.Topic})
+		}
+		last := &r.Topics[len(r.Topics)-1]
+		last.Partitions = append(last.Partitions, w.Partition)
+	}
+
+	var names []string
+	for _, t := range r.Topics {
+		names = append(names, t.String())
+	}
+	r.Partitions = phrase.ShortList(names, " and ")
+}
+
+// CountFromLogStarts adds the records before a release's first commit, where the group had no offset.
+func (h *CommitHistory) CountFromLogStarts(ctx context.Context, upstream api.Requester) {
+	wanted := map[TopicPartition]int64{}
+	for _, r := range h.Releases {
+		for _, w := range r.Work {
+			if w.FromStartOfLog {
+				wanted[TopicPartition{w.Topic, w.Partition}] = earliest
+			}
+		}
+	}
+	if len(wanted) == 0 {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, logStartTimeout)
+	defer cancel()
+	starts, _ := ListOffsets(ctx, upstream, wanted, ReadUncommitted)
 	for i := range h.Releases {
-		if r := &h.Releases[i]; !r.UndoTo.IsZero() {
-			undo := phrase.NewCommand("groups", "undo", "--to", phrase.TimeArg(r.UndoTo.Local()), "--live")
-			r.Undo = undo.With(flags...).ForGroups(h.Group).String()
+		h.Releases[i].summarize(starts)
+	}
+}
+
+// SuggestUndos adds to each release the commands that repeat its records. flags make them reach the sidecars.
+func (h *CommitHistory) SuggestUndos(flags []string) {
+	command := func(args ...string) string {
+		return phrase.NewCommand("groups").With(args...).With(flags...).ForGroups(h.Group).String()
+	}
+
+	for i := range h.Releases {
+		switch r := &h.Releases[i]; {
+		case r.Complete:
+			r.Undo = command("undo", "--release", r.Name, "--live")
+			r.Range = command("range", "--release", r.Name)
+		case !r.UndoTo.IsZero():
+			r.Undo = command(append([]string{"undo", "--to", phrase.TimeArg(r.UndoTo.Local())}, h.LiveFlag()...)...)
 		}
 	}
 }
 
-// replayTime returns a time at which no offset was beyond a record that members could read between joined and left, or
-// zero if there is none. Of those times, it picks the closest to idealReplayTime, from which only a rewind makes it
-// differ. The commits are oldest first.
-func replayTime(commits []group.Commit, joined, left time.Time) (best time.Time) {
-	lowest := lowestOffsets(commits, joined, left)
-
-	// wouldSkip has the partitions in which an undo to the time at hand would skip records, or find no offset.
-	wouldSkip := map[group.Partition]bool{}
-	for p, offset := range lowest {
-		if offset >= 0 {
-			wouldSkip[p] = true
-		}
+// LiveFlag returns --live, unless the group's offsets can only be changed while its consumers are stopped.
+func (h *CommitHistory) LiveFlag() []string {
+	if h.Upstream {
+		return nil
 	}
-
-	// The offsets stay the same from one commit until just before the next.
-	ideal := idealReplayTime(commits, joined)
-	var from time.Time
-	consider := func(until time.Time) {
-		if len(wouldSkip) > 0 || until.Before(from) {
-			return
-		}
-
-		closest := ideal
-		if from.After(ideal) {
-			closest = from
-		} else if until.Before(ideal) {
-			closest = until
-		}
-		if best.IsZero() || closest.Sub(ideal).Abs() < best.Sub(ideal).Abs() {
-			best = closest
-		}
-	}
-
-	for _, c := range withThinnedOut(commits, joined, left) {
-		if c.At.After(left) {
-			break
-		}
-		consider(c.At.Add(-time.Millisecond))
-
-		from = c.At
-		p := c.TopicPartition()
-		if limit := lowest[p]; c.Offset > max(limit, 0) || (c.Offset < 0 && limit >= 0) {
-			wouldSkip[p] = true
-		} else {
-			delete(wouldSkip, p)
-		}
-	}
-	consider(left)
-	return best
+	return []string{"--live"}
 }
 
-// withThinnedOut adds the worst that Kafka's history, which an undo also reads, can have between two kept commits: the
-// later offset, right after the earlier commit. Until the release joins, that only matters if a rewind goes below it.
-func withThinnedOut(commits []group.Commit, joined, left time.Time) []group.Commit {
-	all := slices.Clone(commits)
-	following := map[group.Partition]group.Commit{}
-	lowestLater := map[group.Partition]int64{}
-	for _, c := range slices.Backward(commits) {
-		p := c.TopicPartition()
-		lowest, hasLowest := lowestLater[p]
-		if next, hasNext := following[p]; hasNext && next.Offset > c.Offset {
-			after := c.At
-			if isRewound := hasLowest && lowest < next.Offset; !isRewound && joined.After(after) {
-				after = joined
-			}
-			if at := after.Add(time.Millisecond); at.Before(next.At) {
-				next.At = at
-				all = append(all, next)
-			}
-		}
-
-		following[p] = c
-		if c.Offset >= 0 && !c.At.After(left) && (!hasLowest || c.Offset < lowest) {
-			lowestLater[p] = c.Offset
-		}
+// WithoutWork returns a copy of the releases without their offsets, of which there can be many.
+func WithoutWork(releases []Release) []Release {
+	brief := append([]Release{}, releases...)
+	for i := range brief {
+		brief[i].Work = nil
 	}
-	slices.SortStableFunc(all, byTime)
-	return all
-}
-
-func byTime(a, b group.Commit) int { return a.At.Compare(b.At) }
-
-// idealReplayTime returns ClockSkew before a release joined, because an undo may also go by the broker's clock. It
-// stops at an import, before which the sidecars' history has a gap.
-func idealReplayTime(commits []group.Commit, joined time.Time) time.Time {
-	ideal := joined.Add(-ClockSkew)
-	for _, c := range commits {
-		if c.Imported && c.At.After(ideal) && !c.At.After(joined) {
-			ideal = c.At
-		}
-	}
-	return ideal
-}
-
-// lowestOffsets returns the lowest offset that each partition had between two times, or -1 if it began without one.
-func lowestOffsets(commits []group.Commit, from, until time.Time) map[group.Partition]int64 {
-	lowest := map[group.Partition]int64{}
-	for _, c := range commits {
-		p := c.TopicPartition()
-		previous, isKnown := lowest[p]
-		isInitialImport := c.Imported && (!isKnown || c.At.Equal(from))
-		switch {
-		case c.At.After(until):
-			return lowest
-		case c.At.Before(from), isInitialImport:
-			lowest[p] = c.Offset
-		case !isKnown:
-			lowest[p] = -1
-		case c.Offset >= 0:
-			lowest[p] = min(previous, c.Offset)
-		}
-	}
-	return lowest
+	return brief
 }
 
 // ReleasesBetween returns the releases that had members at some time in a period. A zero until means the present.

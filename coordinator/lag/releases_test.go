@@ -9,7 +9,7 @@ import (
 )
 
 // The release runs from second 100 to second 200.
-func TestUndoOfAReleaseSkipsNothingThatItMayHaveRead(t *testing.T) {
+func TestUndoByTimeSkipsNothingThatAReleaseMayHaveRead(t *testing.T) {
 	at := func(seconds float64) time.Time { return time.UnixMilli(1e12 + int64(seconds*1000)) }
 	commit := func(seconds float64, partition int32, offset int64) group.Commit {
 		return group.Commit{Topic: "t", Partition: partition, Offset: offset, At: at(seconds)}
@@ -24,35 +24,20 @@ func TestUndoOfAReleaseSkipsNothingThatItMayHaveRead(t *testing.T) {
 		want    time.Time
 	}{
 		"progress":             {[]group.Commit{commit(50, 0, 10), commit(99.5, 0, 20), commit(100, 0, 30)}, at(99)},
-		"no history":           {[]group.Commit{commit(150, 0, 30)}, at(99)},
+		"no history":           {[]group.Commit{commit(150, 0, 30)}, time.Time{}},
 		"a new partition":      {[]group.Commit{commit(50, 0, 10), commit(150, 1, 30)}, at(99)},
-		"a late first commit":  {[]group.Commit{commit(99.5, 0, 10), commit(150, 0, 30)}, at(99.5)},
+		"a late first commit":  {[]group.Commit{commit(99.5, 0, 10), commit(150, 0, 30)}, at(100)},
 		"an import":            {[]group.Commit{commit(50, 0, 10), imported(commit(100, 0, 20))}, at(100)},
-		"a rewind just before": {[]group.Commit{commit(50, 0, 90), commit(99.5, 0, 5), commit(150, 0, 95)}, at(99.5)},
+		"a rewind just before": {[]group.Commit{commit(50, 0, 90), commit(99.5, 0, 5), commit(150, 0, 95)}, at(100)},
 		"a rewind afterward":   {[]group.Commit{commit(50, 0, 90), commit(250, 0, 5)}, at(99)},
-		"a rewind of all":      {[]group.Commit{commit(50, 0, 90), commit(150, 0, 5), commit(151, 0, 95)}, at(150)},
-		"a rewind of one": {
-			[]group.Commit{commit(10, 0, 1), commit(10, 1, 1), commit(50, 0, 90), commit(120, 1, 7), commit(150, 0, 5)},
-			at(10),
-		},
-		// Kafka may have commits that the sidecars have thinned out, such as offset 89 at second 90.
-		"a rewind to between two kept commits": {
-			[]group.Commit{commit(10, 0, 40), commit(10, 1, 1), commit(110, 0, 90), commit(120, 1, 7), commit(150, 0, 50)},
-			at(10),
-		},
+		"a rewind of all":      {[]group.Commit{commit(50, 0, 90), commit(150, 0, 5), commit(151, 0, 95)}, time.Time{}},
 		"a rewind within the release's own progress": {
 			[]group.Commit{commit(10, 0, 40), commit(110, 0, 50), commit(120, 0, 90), commit(150, 0, 60)}, at(99),
-		},
-		"a rewind while the progress of another is thinned out": {
-			[]group.Commit{commit(50, 0, 90), commit(50, 1, 1), commit(150, 0, 5), commit(190, 1, 7)}, time.Time{},
-		},
-		"a rewind beyond the history": {
-			[]group.Commit{commit(50, 0, 90), commit(50, 1, 1), commit(120, 1, 7), commit(150, 0, 5)}, time.Time{},
 		},
 	} {
 		slices.Reverse(test.commits)
 		h := CommitHistory{Group: "-g", Now: at(300), Commits: test.commits}
-		h.AddReleases([]group.Release{{Joined: at(100), Left: at(200)}})
+		h.AddReleases([]group.Release{{Joined: at(100), Left: at(200)}}, nil)
 		h.SuggestUndos(nil)
 
 		r := h.Releases[0]

@@ -67,8 +67,11 @@ func fiveDays(logs steadyLogs, now time.Time) *lag.CommitHistory {
 
 	h.AddReleases([]group.Release{
 		{ReleaseID: group.ReleaseID{Name: "good", Source: group.FromRevision}, Joined: logs.since, JoinedEarlier: true},
-		{ReleaseID: group.ReleaseID{Name: `<img src="data:,">`, Source: group.FromClientID}, Joined: joined, Left: left},
-	})
+		{ReleaseID: group.ReleaseID{Name: `<img src="data:,">`, Source: group.FromClientID}, Joined: joined, Left: left, Complete: true},
+	}, map[group.ReleaseID][]group.Work{{Name: `<img src="data:,">`, Source: group.FromClientID}: {
+		{Topic: "orders", Partition: 2, Committed: []group.OffsetRange{{100, 1100}}},
+		{Topic: "orders", Partition: 5, Committed: []group.OffsetRange{{7, 9}}},
+	}})
 	h.SuggestUndos(nil)
 	h.AddEvents([]group.Event{{
 		ID: "1", Action: group.PauseAction, At: now.Add(-2 * day), Author: group.Author{User: "ana", Reason: "migration"},
@@ -106,7 +109,8 @@ func TestHistoryOfSeveralDays(t *testing.T) {
 	}
 	format := func(at time.Time) string { return at.UTC().Format("2006-01-02 15:04:05.000Z") }
 	rig.CheckContains(t, changes[0], "Pause of topic orders by ana: migration")
-	rig.CheckContains(t, changes[1], format(bad.Joined), bad.Name, "last left at "+format(bad.Left))
+	rig.CheckContains(t, changes[1], format(bad.Joined), bad.Name, "last left at "+format(bad.Left),
+		"1,002 records in orders:2,5", bad.Range)
 	rig.CheckContains(t, changes[2], "before "+format(logs.since), "revision good", "No undo: it may have run before")
 	if got := b.copyCommand("#changes"); got != bad.Undo {
 		t.Errorf("copied %s, want %s", got, bad.Undo)

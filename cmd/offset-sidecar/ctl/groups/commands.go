@@ -57,8 +57,9 @@ func changeCommands(p *subcommand.Program) []*cli.Command {
 
 	return []*cli.Command{
 		withPartialSuccessHelp(p.NewCommand("undo GROUP",
-			"restore a group's offsets as of an earlier time (dry run without --execute)",
+			"restore a group's offsets as of an earlier time, or from before a release (dry run without --execute)",
 			subcommand.WithResult(groupsUndo), limitFlags(), to("`TIME` to restore: "+phrase.TimeHelp),
+			[]cli.Flag{releaseFlag("instead of --to, rewind each partition to the first record that")},
 			sourceFlag, changeFlags(), liveFlags())),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP",
 			"reset a group's offsets in each --topic, or in --all-topics (dry run without --execute)",

@@ -36,6 +36,8 @@
 // where they come from (undooutput.go), and fails in the partitions that it cannot restore (undodoubts.go). Like a
 // range, it names the records that an operator has skipped (undoskips.go).
 //
+// With --release, an undo (undorelease.go) and a range go by the offsets that the sidecars have recorded for it (release.go).
+//
 // # Changing a running group
 //
 // The sidecars themselves change a group whose members run. The subcommand sends them a command for a pause (pause.go,

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"encoding/csv"
 	"errors"
@@ -22,7 +23,7 @@ import (
 
 var eventsFlag = []cli.Flag{&cli.BoolFlag{
 	Name:  "events",
-	Usage: "list only the changes that operators have made, and the application's releases, each with its undo",
+	Usage: "list only the changes that operators have made, and the application's releases, each with its records and its undo",
 }}
 
 // eventList is the output of 'groups history --events'.
@@ -39,8 +40,7 @@ func showEvents(c *subcommand.Invocation, q *historyQuery, period historyPeriod)
 		if err != nil {
 			return remote.Response{}, err
 		}
-		releases := append([]lag.Release{}, history.Releases...)
-		return remote.ResponseOf("the events", eventList{q.group, history.AllEvents(), releases})
+		return remote.ResponseOf("the events", eventList{q.group, history.AllEvents(), lag.WithoutWork(history.Releases)})
 	}
 
 	var list eventList
@@ -121,6 +121,8 @@ func writeEventsCSV(w *csv.Writer, list *eventList) {
 		if !r.Left.IsZero() {
 			write(r.Left, "release_left", admin.DescribeRelease(&r), group.Author{})
 		}
-		write(r.Joined, "release_joined", admin.DescribeRelease(&r)+"; "+admin.DescribeUndo(&r), group.Author{})
+		details := fmt.Sprintf("%s; %s in %s; %s",
+			admin.DescribeRelease(&r), phrase.Quantity(int(r.Records), "record"), cmp.Or(r.Partitions, "no partition"), admin.DescribeUndo(&r))
+		write(r.Joined, "release_joined", details, group.Author{})
 	}
 }

@@ -26,17 +26,37 @@ func rangeCommand(p *subcommand.Program) *cli.Command {
 			"and has committed since"},
 		&cli.BoolFlag{Name: "written", Usage: "select the records with a timestamp between the times"},
 		&cli.BoolFlag{Name: "backlog", Usage: "select what the group has not committed yet, for a Job by key; needs no times"},
+		releaseFlag("select the records that"),
 		&cli.DurationFlag{Name: "wait", Usage: "with --backlog, first wait up to `TIME` for the group's consumers to stop"},
 		&cli.StringFlag{Name: "from", Usage: "`TIME` at which the window starts: " + phrase.TimeHelp},
 		&cli.StringFlag{Name: "to", Usage: "`TIME` at which the window ends", DefaultText: "now"},
 	}
 	cmd := p.NewCommand("range GROUP",
-		"print a range file for 'backfill', with a group's backlog, or the records that were processed or written between two times",
+		"print a range file for 'backfill', with a release's records, a group's backlog, "+
+			"or the records that were processed or written between two times",
 		groupsRange, flags, limitFlags(), sourceFlag, addressFlags())
 	cmd.Description = "If the range of any partition cannot be found, no file is printed.\n" +
 		"Exit codes: 0 success, 1 failure, 2 invalid usage, " +
-		"3 the file may lack records that Kafka has deleted, or that the running group has not committed yet."
+		"3 the file may lack records that Kafka has deleted, that the running group has not committed yet, " +
+		"or that a release has processed unseen."
 	return cmd
+}
+
+// parseRangeFlags checks the flags of a range other than a backlog, and returns its window. A release has its own.
+func parseRangeFlags(c *subcommand.Invocation) (w timeline.Window, err error) {
+	switch {
+	case c.IsSet("wait"):
+		return w, c.UsageError("--wait requires --backlog")
+	case c.IsSet("release"):
+		return w, rejectBesideRelease(c, "processed", "written", "from", "to", "source")
+	case c.Bool("processed") == c.Bool("written"):
+		return w, c.UsageError("expected either --processed, for what the group consumed between the times, " +
+			"or --written, for what was produced then; they differ if the group was behind. " +
+			"--release selects what a release has processed, and --backlog what the group has not committed yet")
+	case c.Bool("written") && c.IsSet("source"):
+		return w, c.UsageError("--source requires --processed")
+	}
+	return parseWindow(c, time.Now())
 }
 
 func parseWindow(c *subcommand.Invocation, now time.Time) (w timeline.Window, err error) {
@@ -90,21 +110,13 @@ func groupsRange(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	switch {
-	case selected.group == "":
+	if selected.group == "" {
 		return c.UsageError("GROUP is empty")
-	case c.Bool("backlog"):
-		return groupsBacklog(c, selected.topics)
-	case c.IsSet("wait"):
-		return c.UsageError("--wait requires --backlog")
-	case c.Bool("processed") == c.Bool("written"):
-		return c.UsageError("expected either --processed, for what the group consumed between the times, " +
-			"or --written, for what was produced then; they differ if the group was behind. " +
-			"--backlog selects what it has not committed yet")
-	case c.Bool("written") && c.IsSet("source"):
-		return c.UsageError("--source requires --processed")
 	}
-	period, err := parseWindow(c, time.Now())
+	if c.Bool("backlog") {
+		return groupsBacklog(c, selected.topics)
+	}
+	period, err := parseRangeFlags(c)
 	if err != nil {
 		return err
 	}
@@ -116,6 +128,10 @@ func groupsRange(c *subcommand.Invocation) error {
 	defer done()
 
 	q := &rangeQuery{historyQuery: selected, Window: period, invocation: c, client: client}
+	if c.IsSet("release") {
+		return q.printRelease(ctx)
+	}
+
 	find, verb := q.findWritten, "written"
 	if c.Bool("processed") {
 		find, verb = q.findProcessed, "processed"
@@ -190,22 +206,31 @@ func (q *rangeQuery) positionOf(p group.Partition) offsets.Position {
 	return offsets.Position{Group: q.group, Topic: p.Topic, Partition: p.Index}
 }
 
+// existingTopics returns the names of the topics that a backfill can read, in order.
+func (q *rangeQuery) existingTopics(topics kadm.TopicDetails) (names []string, err error) {
+	for _, topic := range topics.Sorted() {
+		if remote.DescribeFailed(topic) {
+			return nil, q.client.Kafka.WrapErr("describing topic "+topic.Topic, topic.Err)
+		}
+		if !remote.IsMissingTopic(topic) && topic.Topic != group.OffsetsTopic {
+			names = append(names, topic.Topic)
+		}
+	}
+	return names, nil
+}
+
 // eachLog calls find with each selected partition of the topics, and adds its range or its error to result.
 func (q *rangeQuery) eachLog(
 	ctx context.Context, topics kadm.TopicDetails, result *rangeResult,
 	find func(*timeline.Log) (timeline.Range, error),
 ) error {
+	names, err := q.existingTopics(topics)
+	if err != nil {
+		return err
+	}
 	var partitions []group.Partition
-	var names []string
-	for _, topic := range topics.Sorted() {
-		if remote.DescribeFailed(topic) {
-			return q.client.Kafka.WrapErr("describing topic "+topic.Topic, topic.Err)
-		}
-		if remote.IsMissingTopic(topic) || topic.Topic == group.OffsetsTopic {
-			continue
-		}
-		names = append(names, topic.Topic)
-		for _, p := range topic.Partitions.Sorted() {
+	for _, name := range names {
+		for _, p := range topics[name].Partitions.Sorted() {
 			if q.topics.covers(p.Topic, p.Partition) {
 				partitions = append(partitions, group.Partition{Topic: p.Topic, Index: p.Partition})
 			}

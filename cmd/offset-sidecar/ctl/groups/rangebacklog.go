@@ -21,7 +21,7 @@ func productionClient(ctx context.Context, c *subcommand.Invocation, client *sid
 
 // groupsBacklog implements 'groups range --backlog'.
 func groupsBacklog(c *subcommand.Invocation, selected selection) error {
-	for _, name := range []string{"processed", "written", "from", "to", "source"} {
+	for _, name := range []string{"processed", "written", "release", "from", "to", "source"} {
 		if c.IsSet(name) {
 			return c.UsageError("--backlog contradicts --" + name + "; remove one of them")
 		}

@@ -22,6 +22,6 @@ func seekCommand(c *subcommand.Invocation, id string, targets selection, to stri
 }
 
 // seeCommand returns the end of a message that points to a report on a group.
-func seeCommand(c *subcommand.Invocation, name, id string) string {
-	return "see " + readingCommand(c, name, id).Inline()
+func seeCommand(c *subcommand.Invocation, name, id string, flags ...string) string {
+	return "see " + readingCommand(c, name, id, flags...).Inline()
 }

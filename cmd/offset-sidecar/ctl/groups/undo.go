@@ -21,8 +21,11 @@ import (
 
 // groupsUndo implements 'groups undo'.
 func groupsUndo(c *subcommand.Invocation, result *resetResult) error {
+	if c.IsSet("release") {
+		return undoRelease(c, result)
+	}
 	if len(c.Args) != 1 || c.String("to") == "" {
-		return c.UsageError("expected one GROUP argument and --to TIME")
+		return c.UsageError("expected one GROUP argument and --to TIME, or --release NAME")
 	}
 	then, err := phrase.ParseTime(c.String("to"), time.Now())
 	if err != nil {

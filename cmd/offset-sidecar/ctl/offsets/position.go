@@ -21,6 +21,8 @@ type Position struct {
 	Metadata  string
 	// OnlyForward keeps a live seek from moving back a consumer that gets past Offset before that is written.
 	OnlyForward bool
+	// OnlyBack keeps it from moving forward a group that someone else has meanwhile rewound below Offset.
+	OnlyBack bool
 
 	// FileLine is the FILE:LINE that the position was read from, if any.
 	FileLine string

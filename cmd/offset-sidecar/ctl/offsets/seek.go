@@ -77,7 +77,8 @@ func targetsOf(wanted []Position, skips *Skipped) (targets []group.Target) {
 			continue
 		}
 		targets = append(targets, group.Target{
-			Topic: p.Topic, Partition: p.Partition, Offset: p.Offset, Metadata: p.Metadata, OnlyForward: p.OnlyForward,
+			Topic: p.Topic, Partition: p.Partition, Offset: p.Offset, Metadata: p.Metadata,
+			OnlyForward: p.OnlyForward, OnlyBack: p.OnlyBack,
 		})
 	}
 	return targets

@@ -19,6 +19,8 @@
 // [Consumption.Processed] starts at the group's lowest offset in the window (consumption.go), and has all that was written
 // by its end, up to the group's furthest commit. A [Range] says what it may lack.
 //
+// [OfRelease] (release.go) checks the offsets that the sidecars have recorded for a release against the log.
+//
 // A plan also names the records in it that an operator has skipped (skips.go).
 //
 // The tests check these rules against random lives of a group, whose true past they know (life_test.go).

@@ -1,0 +1,236 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/urfave/cli/v2"
+)
+
+// This file has what 'groups range --release' and 'groups undo --release' share.
+
+func releaseFlag(usage string) *cli.StringFlag {
+	return &cli.StringFlag{Name: "release", Usage: usage + " the release `NAME` from 'groups history --events' has processed"}
+}
+
+// rejectBesideRelease returns a usage error if one of the flags is given.
+func rejectBesideRelease(c *subcommand.Invocation, flags ...string) error {
+	for _, name := range flags {
+		if c.IsSet(name) {
+			return c.UsageError("--release contradicts --" + name + "; remove one of them")
+		}
+	}
+	return nil
+}
+
+// foundRelease is the release that --release names, and the history that has it.
+type foundRelease struct {
+	lag.Release
+	history *lag.CommitHistory
+}
+
+func (r *foundRelease) String() string { return admin.DescribeRelease(&r.Release) }
+
+// findRelease reads the release that --release names, and makes its time the query's window.
+func (q *rangeQuery) findRelease(ctx context.Context) (*foundRelease, error) {
+	name := q.invocation.String("release")
+	history, err := sidecarHistory(ctx, q.client, &q.historyQuery)
+	if errors.As(err, new(remote.NoGroupError)) {
+		return nil, fmt.Errorf("%w\n%s", err, unseenReleaseHint)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if history == nil {
+		return nil, fmt.Errorf("%w\n%s", q.client.NeedsSidecarError("--release"), unseenReleaseHint)
+	}
+
+	var matches []lag.Release
+	var names []string
+	for _, r := range history.Releases {
+		if r.Name == name || admin.DescribeRelease(&r) == name {
+			matches = append(matches, r)
+		}
+		names = append(names, phrase.ShellQuote(r.Name))
+	}
+
+	switch {
+	case len(matches) == 0:
+		return nil, q.unknownReleaseError(history, name, names)
+	case len(matches) > 1:
+		return nil, fmt.Errorf("both a revision and a client id are named %q; give --release %s or --release %s", name,
+			phrase.ShellQuote(admin.DescribeRelease(&matches[0])), phrase.ShellQuote(admin.DescribeRelease(&matches[1])))
+	}
+
+	found := &foundRelease{matches[0], history}
+	q.Window = timeline.Window{From: found.Joined, To: cmp.Or(found.Left, history.Now)}
+	return found, nil
+}
+
+func (q *rangeQuery) unknownReleaseError(history *lag.CommitHistory, name string, names []string) error {
+	text := fmt.Sprintf("the sidecars know no release %q of group %s", name, phrase.Group(q.group))
+	if len(names) > 0 {
+		text += "; they know " + phrase.ShortList(names, " and ")
+	}
+	text += "; " + seeCommand(q.invocation, "history", q.group, "--events")
+
+	if last := history.LastOwnCommit(history.Now); history.Upstream && !history.Transactional && !last.IsZero() {
+		return fmt.Errorf("%s\nThey see no new release while Kafka coordinates the group. %s", text, q.undoByTimeHint(history, last))
+	}
+	return errors.New(text + "\n" + unseenReleaseHint)
+}
+
+const unseenReleaseHint = "To replay a release that the sidecars have not seen from its start, " +
+	"give a time before its deploy to 'offset-sidecar groups undo --to'."
+
+// incompleteError says why the release's records are not known, and how to replay them anyway.
+func (q *rangeQuery) incompleteError(r *foundRelease) error {
+	c := q.invocation
+	text := fmt.Sprintf("the sidecars cannot know all that %s has processed: %s.\n", r, r.Incomplete)
+	switch {
+	case !r.UndoTo.IsZero():
+		text += q.undoByTimeHint(r.history, r.UndoTo)
+	case !r.JoinedEarlier:
+		everything := q.previewCommand(r.history, "seek", "--all-topics", "--to", "earliest")
+		text += fmt.Sprintf("No time is safe for 'undo --to', because %s. To replay the whole log, run:\n%s",
+			r.NoUndo, c.AddNext("read_whole_log", everything))
+	case len(r.history.AsOf(r.Joined)) > 0:
+		undo := q.previewCommand(r.history, "undo", "--to", phrase.TimeArg(r.Joined.Local()))
+		text += unseenReleaseHint + " If you know that it has not run before, this is enough:\n" + c.AddNext("undo_since_first_seen", undo)
+	default:
+		text += unseenReleaseHint
+	}
+	return errors.New(text)
+}
+
+func (q *rangeQuery) undoByTimeHint(history *lag.CommitHistory, before time.Time) string {
+	undo := q.previewCommand(history, "undo", "--to", phrase.TimeArg(before.Local()))
+	return "To replay all that it may have processed, run:\n" + q.invocation.AddNext("undo_by_time", undo)
+}
+
+// previewCommand returns a dry run, because it changes more than the user has asked for.
+func (q *rangeQuery) previewCommand(history *lag.CommitHistory, name string, flags ...string) phrase.Command {
+	return readingCommand(q.invocation, name, q.group, append(flags, history.LiveFlag()...)...)
+}
+
+// rangesOf returns the records of a release in the selected partitions.
+func (q *rangeQuery) rangesOf(ctx context.Context, r *foundRelease) (*rangeResult, error) {
+	if len(q.topics) > 0 {
+		if _, err := describeSelected(ctx, q.client.Kafka, q.topics); err != nil {
+			return nil, err
+		}
+	}
+	isSelected := q.topics.matcher()
+	work := slices.DeleteFunc(slices.Clone(r.Work), func(w group.Work) bool { return !isSelected(w.TopicPartition()) })
+	var used selection
+	for _, w := range work {
+		used.add(w.Topic, w.Partition)
+	}
+
+	result := &rangeResult{}
+	if r.Left.IsZero() {
+		result.warnings.Add(r.String(), errors.New("it is still running, and goes on processing records; roll it back first"))
+	}
+	if len(work) == 0 {
+		return result, nil
+	}
+
+	topics, err := q.client.Kafka.DescribeTopics(ctx, used.topics())
+	if err != nil {
+		return nil, err
+	}
+	existing, err := q.existingTopics(topics)
+	if err != nil {
+		return nil, err
+	}
+	logOf, err := q.listWindowLogs(ctx, existing)
+	if err != nil {
+		return nil, err
+	}
+
+	var fromStart []group.Partition
+	for _, w := range work {
+		p, topic := w.TopicPartition(), topics[w.Topic]
+		if _, exists := topic.Partitions[w.Partition]; !exists {
+			result.lost.AddPartition(q.positionOf(p), "the partition has been deleted")
+			continue
+		}
+		log, err := logOf(p)
+		if err != nil {
+			result.unknown.AddPartition(q.positionOf(p), "%v", err)
+			continue
+		}
+
+		q.addWork(result, log, rangefile.TopicID(topic.ID), &w)
+		if w.FromStartOfLog {
+			fromStart = append(fromStart, p)
+		}
+	}
+
+	if len(fromStart) > 0 {
+		result.warnings.Add(listPartitions(fromStart),
+			errors.New("the group had no offset before this release, so its records are taken from the start of the log"))
+	}
+	result.ranges = result.ranges.Union(nil)
+	return result, nil
+}
+
+// addWork adds the ranges of one partition to result.
+func (q *rangeQuery) addWork(result *rangeResult, log *timeline.Log, id rangefile.TopicID, work *group.Work) {
+	if !id.IsZero() {
+		log.TopicID = id[:]
+	}
+	found, err := timeline.OfRelease(log, work)
+	if err != nil {
+		result.lost.AddPartition(q.positionOf(log.Partition), "%v", err)
+		return
+	}
+
+	q.addRemarks(result, log.Partition, &timeline.Range{Deleted: found.Deleted})
+	for _, s := range found.Spans {
+		result.ranges = append(result.ranges,
+			rangefile.Range{Topic: log.Topic, TopicID: id, Partition: log.Index, Start: s.Start, Stop: s.Stop})
+	}
+}
+
+// skipsIn returns the records in the ranges that an operator has skipped since the release joined.
+func (r *foundRelease) skipsIn(ranges rangefile.Ranges) []timeline.Skip {
+	spans := map[group.Partition]timeline.Span{}
+	for _, s := range ranges.Spans() {
+		spans[group.Partition{Topic: s.Topic, Index: s.Partition}] = timeline.Span{Start: s.Start, Stop: s.Stop}
+	}
+	return timeline.PlanUndo(timeline.Histories{Sidecars: r.history}, timeline.UndoOptions{Time: r.Joined}).SkipsIn(spans)
+}
+
+// printRelease implements 'groups range --release'.
+func (q *rangeQuery) printRelease(ctx context.Context) error {
+	r, err := q.findRelease(ctx)
+	if err != nil {
+		return err
+	}
+	result, err := q.rangesOf(ctx, r)
+	if err != nil {
+		return err
+	}
+
+	if !r.Complete {
+		if len(result.ranges) == 0 {
+			return q.incompleteError(r)
+		}
+		result.lost.Add("the file", q.incompleteError(r))
+	}
+	result.skips = r.skipsIn(result.ranges)
+	return q.print(ctx, result, "processed by "+r.String())
+}
