@@ -29,6 +29,7 @@ type application struct {
 // replica keeps one process of an application running in a pod.
 type replica struct {
 	pod     *sidecartest.Pod
+	release string
 	stop    func() // cleanly
 	current atomic.Pointer[consumer]
 }
@@ -49,9 +50,12 @@ func (w *world) addApplication(a *application, expectedRecords int) *application
 	return a
 }
 
-func (a *application) startReplica(pod *sidecartest.Pod) {
-	r := &replica{pod: pod}
-	r.current.Store(startConsumer(a, pod))
+func (a *application) startReplica(pod *sidecartest.Pod) { a.startRelease(pod, a.clientID) }
+
+// startRelease starts a replica with another client id.
+func (a *application) startRelease(pod *sidecartest.Pod, release string) *replica {
+	r := &replica{pod: pod, release: release}
+	r.current.Store(startConsumer(a, pod, release))
 	r.stop = goUntilStopped(func(ctx context.Context) {
 		for {
 			c := r.current.Load()
@@ -61,10 +65,11 @@ func (a *application) startReplica(pod *sidecartest.Pod) {
 			if !pause(ctx, jobInterval) {
 				return
 			}
-			r.current.Store(startConsumer(a, pod))
+			r.current.Store(startConsumer(a, pod, release))
 		}
 	})
 	a.replicas = append(a.replicas, r)
+	return r
 }
 
 func (a *application) stopReplicas(replicas ...*replica) {

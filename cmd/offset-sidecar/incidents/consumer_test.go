@@ -17,8 +17,9 @@ import (
 
 // consumer is one process of an application.
 type consumer struct {
-	app *application
-	pod *sidecartest.Pod
+	app     *application
+	pod     *sidecartest.Pod
+	release string // its client id
 
 	alive, working context.Context // working ends first in a clean exit
 	kill, stopWork func()
@@ -63,9 +64,9 @@ type record struct {
 	polledAt  time.Time
 }
 
-func startConsumer(app *application, pod *sidecartest.Pod) *consumer {
+func startConsumer(app *application, pod *sidecartest.Pod, release string) *consumer {
 	c := &consumer{
-		app: app, pod: pod, coordinatorTurn: newTurn(), pollTurn: newTurn(),
+		app: app, pod: pod, release: release, coordinatorTurn: newTurn(), pollTurn: newTurn(),
 		fetchable: make(chan struct{}, 1), pollable: make(chan struct{}, 1), queue: make(chan record, queueSize),
 		cursors: map[int32]*cursor{}, last: map[int32]int64{}, highest: map[int32]int64{},
 		highestCommit: map[int32]int64{}, uncommitted: map[int32]int64{},
@@ -73,8 +74,8 @@ func startConsumer(app *application, pod *sidecartest.Pod) *consumer {
 	c.alive, c.kill = context.WithCancel(context.Background())
 	c.working, c.stopWork = context.WithCancel(c.alive)
 
-	bootstrap := bootstrapConn(c.alive, pod, app.clientID)
-	c.coordinator = &conn{ctx: c.alive, host: pod.Host, clientID: app.clientID, address: func() (string, error) {
+	bootstrap := bootstrapConn(c.alive, pod, release)
+	c.coordinator = &conn{ctx: c.alive, host: pod.Host, clientID: release, address: func() (string, error) {
 		req := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: app.group}
 		resp, err := call[*kmsg.FindCoordinatorResponse](bootstrap, req, requestTimeout)
 		if err != nil {
@@ -230,7 +231,7 @@ func (c *consumer) process(r record) bool {
 	if c.working.Err() != nil {
 		return false
 	}
-	c.app.noteProcessed(r)
+	c.app.noteProcessed(r, c.release)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

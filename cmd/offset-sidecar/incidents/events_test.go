@@ -36,6 +36,7 @@ var (
 // play runs an event, and waits until the cluster has got over it.
 func (w *world) play(e event) {
 	w.tell("%s", e.name)
+	w.played = append(w.played, e.name)
 	disturbance := &period{from: time.Now()}
 	w.mu.Lock()
 	w.disturbances = append(w.disturbances, disturbance)
@@ -71,15 +72,15 @@ func (w *world) takeConsumers(pod *sidecartest.Pod, isCrash bool) (startIn func(
 
 // copyConsumers returns a function that starts as many consumers in a pod as this one has now.
 func (w *world) copyConsumers(pod *sidecartest.Pod) (startIn func(*sidecartest.Pod)) {
-	var apps []*application
+	var starts []func(*sidecartest.Pod)
 	for _, app := range w.apps {
-		for range app.replicasIn(pod) {
-			apps = append(apps, app)
+		for _, r := range app.replicasIn(pod) {
+			starts = append(starts, func(other *sidecartest.Pod) { app.startRelease(other, r.release) })
 		}
 	}
 	return func(other *sidecartest.Pod) {
-		for _, app := range apps {
-			app.startReplica(other)
+		for _, start := range starts {
+			start(other)
 		}
 	}
 }
@@ -96,7 +97,7 @@ func (w *world) crashConsumer() {
 	r := oneOf(w.random, app.replicas...)
 	app.killReplica(r)
 	w.sleepUpTo(time.Minute)
-	app.startReplica(r.pod)
+	app.startRelease(r.pod, r.release)
 }
 
 func (w *world) freezeConsumer() {
@@ -108,7 +109,7 @@ func (w *world) freezeConsumer() {
 func (w *world) replaceConsumers() {
 	app := w.apps[0]
 	for _, old := range slices.Clone(app.replicas) {
-		app.startReplica(old.pod)
+		app.startRelease(old.pod, old.release)
 		w.sleepUpTo(40 * time.Second)
 		app.stopReplicas(old)
 		w.sleepUpTo(20 * time.Second)

@@ -102,7 +102,7 @@ func endOf(batches []byte) (end int64) {
 }
 
 func (c *consumer) fetchLoop() {
-	f := newFetcher(c.alive, c.pod, c.app.clientID, c.app.topic.name)
+	f := newFetcher(c.alive, c.pod, c.release, c.app.topic.name)
 	for c.alive.Err() == nil {
 		c.awaitThaw()
 		cursors, offsets := c.wanted()

@@ -15,25 +15,27 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("first", 0, "the first seed of TestIncidents; with the tag full, 0 draws one")
-	seedCount = flag.Int("seeds", 0, "how many seeds TestIncidents plays")
+	firstSeed = flag.Uint64("first", 0, "the first seed of TestIncidents and TestReleases; with the tag full, 0 draws one")
+	seedCount = flag.Int("seeds", 0, "how many seeds each of them plays")
 )
 
 // Two operators work on a group while events happen to it. Another group only stands by.
-func TestIncidents(t *testing.T) {
+func TestIncidents(t *testing.T) { playSeeds(t, themes, tier.Size(2, 24, 500)) }
+
+func playSeeds(t *testing.T, themes []theme, defaultCount int) {
 	first, count := *firstSeed, *seedCount
 	if first == 0 {
 		first = tier.Size(1, 1, testseed.Random())
 	}
 	if count == 0 {
-		count = tier.Size(2, 24, 500)
+		count = defaultCount
 	}
 
 	for _, seed := range testseed.Range(first, count) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(testseed.One(t, seed), 0))
-			memnet.Test(t, func(t *testing.T) { playIncident(newWorld(t, random, oneOf(random, 1, 1, 1, 3))) })
+			memnet.Test(t, func(t *testing.T) { playIncident(newWorld(t, random, oneOf(random, 1, 1, 1, 3)), themes) })
 		})
 	}
 }
@@ -53,6 +55,8 @@ type theme struct {
 	favours func(kind) bool
 	// isWatched is set if a monitor notes the offsets all the time, for undos at the end.
 	isWatched bool
+	// hasReleases is set if the application has several.
+	hasReleases bool
 }
 
 var themes = []theme{
@@ -76,7 +80,7 @@ func (t theme) drawKind(random *rand.Rand) kind {
 	return oneOf(random, candidates...)
 }
 
-func playIncident(w *world) {
+func playIncident(w *world, themes []theme) {
 	theme := oneOf(w.random, themes...)
 	app := drawApplication(w, "billing", drawTopic(w, "orders"), theme.drawKind(w.random), "app")
 	otherTopic := app.topic
@@ -116,6 +120,9 @@ func playIncident(w *world) {
 			}
 		})
 	}
+	if theme.hasReleases {
+		w.playReleases()
+	}
 	for range oneOf(w.random, 0, 0, 1, 2, 3) {
 		w.sleepUpTo(2 * time.Minute)
 		w.play(drawEvent(w))
@@ -125,6 +132,9 @@ func playIncident(w *world) {
 	w.sleepUpTo(oneOf(w.random, 10*time.Second, 2*time.Minute, 3*time.Minute))
 	stopWatching()
 	endIncident(w, operators[0])
+	if theme.hasReleases {
+		monitor.checkReleases()
+	}
 	monitor.planUndos()
 	app.checkPauses()
 	bystander.checkUndisturbed(w.hasNamesake(bystander))

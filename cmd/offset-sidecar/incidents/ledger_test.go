@@ -29,12 +29,14 @@ type partitionLedger struct {
 type processing struct {
 	offset               int64
 	polledAt, finishedAt time.Time
+	release              string
 }
 
 // tenure is the time for which one consumer has had a partition.
 type tenure struct {
 	cursor      *cursor // identifies it
 	start       int64
+	release     string
 	from, until time.Time
 }
 
@@ -96,9 +98,9 @@ func (l *ledger) with(p int32, use func(*partitionLedger)) {
 	use(l.partitions[p])
 }
 
-func (l *ledger) noteProcessed(r record) {
+func (l *ledger) noteProcessed(r record, release string) {
 	l.with(r.partition, func(p *partitionLedger) {
-		p.processed = append(p.processed, processing{r.offset, r.polledAt, time.Now()})
+		p.processed = append(p.processed, processing{r.offset, r.polledAt, time.Now(), release})
 	})
 }
 

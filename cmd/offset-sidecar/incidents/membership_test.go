@@ -271,7 +271,7 @@ func (c *consumer) assign(partitions []int32) bool {
 	for _, p := range slices.Sorted(maps.Keys(offsets)) {
 		start := c.app.startOf(p, offsets[p])
 		c.cursors[p] = &cursor{start: start, fetched: start, polled: start, committed: -1, unfinished: map[int64]bool{}}
-		c.app.noteAssigned(p, tenure{cursor: c.cursors[p], start: start, from: assignedAt})
+		c.app.noteAssigned(p, tenure{cursor: c.cursors[p], start: start, from: assignedAt, release: c.release})
 	}
 	signal(c.fetchable)
 	return true

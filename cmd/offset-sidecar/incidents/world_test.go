@@ -34,7 +34,8 @@ type world struct {
 	producer *kgo.Client
 	apps     []*application
 	started  time.Time
-	isSmall  bool // it has one pod
+	isSmall  bool     // it has one pod
+	played   []string // the names of the events so far
 
 	mu           sync.Mutex
 	story        []string
