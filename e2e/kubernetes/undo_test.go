@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
@@ -67,18 +68,9 @@ func TestRolledBackReleaseIsFoundAndUndone(t *testing.T) {
 	})
 	reports := a.records.since(0)
 
-	// The bad release is the only one that has left.
-	hasLeft := regexp.MustCompile(`(?m)^revision (\S+) +\S+ \S+ +\d\S+ \S+ +offset-sidecar (groups undo .*)$`)
-	events, err := a.sidecarCommand(a.pods()[0], "groups", "history", a.namespace, "--events")
-	t.Log(events)
-	check(t, err)
-	found := hasLeft.FindAllStringSubmatch(events, -1)
-	if len(found) != 1 || !strings.Contains(badPods[0], found[0][1]) {
-		t.Fatalf("want one release that has left, that of the pod %s", badPods[0])
-	}
-
+	undo, _ := a.commandsOfRelease(badPods[0])
 	repeats, _ := a.step("undo", 3, func() {
-		out, err := a.sidecarCommand(a.pods()[0], append(strings.Fields(found[0][2]), "--execute")...)
+		out, err := a.sidecarCommand(a.pods()[0], append(undo, "--execute")...)
 		t.Log(out)
 		check(t, err)
 	})
@@ -89,5 +81,81 @@ func TestRolledBackReleaseIsFoundAndUndone(t *testing.T) {
 	}
 	if slices.Contains(repeats, reports[0].record) {
 		t.Error("the undo has gone back to the start of the good release")
+	}
+}
+
+// commandsOfRelease returns the commands that 'history --events' prints for the only release that has left, which must
+// be that of a pod.
+func (a *app) commandsOfRelease(podName string) (undo, printRange []string) {
+	a.t.Helper()
+	events, err := a.sidecarCommand(a.pods()[0], "groups", "history", a.namespace, "--events")
+	a.t.Log(events)
+	check(a.t, err)
+
+	left := regexp.MustCompile(`(?m)^revision (\S+) +\S+ \S+ +\d\S+ \S+ +\d`).FindAllStringSubmatch(events, -1)
+	if len(left) != 1 || !strings.Contains(podName, left[0][1]) {
+		a.t.Fatalf("want one release that has left, that of the pod %s", podName)
+	}
+	commands := regexp.MustCompile(`revision ` + left[0][1] + `:\n +offset-sidecar (.*)\n +offset-sidecar (.*)`).FindStringSubmatch(events)
+	if commands == nil {
+		a.t.Fatal("the release lacks its two commands")
+	}
+	return strings.Fields(commands[1]), strings.Fields(commands[2])
+}
+
+func TestBadCanaryIsRepairedExactly(t *testing.T) {
+	a := newApp(t)
+	a.install("--consumer-readiness")
+	stable := a.pods()
+	a.orderly("add a canary", 4, func() {
+		canary := a.deploymentOf(a.name+"-canary", "app: "+a.name+", track: canary", 1, "-session-timeout=44s")
+		a.apply(a.manifest(current, canary, "--share-sidecars", a.name, "--consumer-readiness"))
+		a.waitForPods(4, pod.ready)
+	})
+	canary := a.podsOtherThan(stable)[0].Metadata.Name
+	badRecords := func() (records []int) {
+		for _, r := range a.records.since(0) {
+			if r.pod == canary {
+				records = append(records, r.record)
+			}
+		}
+		return records
+	}
+	wait.For(t, "the canary has processed records", func() bool { return len(badRecords()) >= 300 })
+	a.orderly("roll back", 3, func() { a.kubectl("delete", "deployment", a.name+"-canary") })
+
+	undo, printRange := a.commandsOfRelease(canary)
+	out, err := a.sidecarCommand(stable[0], printRange...)
+	t.Log(out)
+	check(t, err)
+	file, err := rangefile.Parse("stdout", []byte(out[strings.Index(out, "{"):strings.LastIndex(out, "}")+1]))
+	check(t, err)
+
+	bad := badRecords()
+	badPartitions := map[int]bool{}
+	for _, n := range bad {
+		badPartitions[n%partitions] = true
+		hasRecord := func(r rangefile.Range) bool {
+			return int(r.Partition) == n%partitions && int(r.Start) <= n/partitions && n/partitions < int(r.Stop)
+		}
+		if !slices.ContainsFunc(file.Ranges, hasRecord) {
+			t.Fatalf("the range lacks record %d", n)
+		}
+	}
+	t.Logf("the canary has processed %d records in %d partitions, and its range has %d", len(bad), len(badPartitions), file.Ranges.Count())
+	if int(file.Ranges.Count()) > len(bad)*11/10 {
+		t.Error("the range is over 10% too large")
+	}
+
+	repeats, _ := a.step("undo", 3, func() {
+		out, err := a.sidecarCommand(stable[0], append(undo, "--execute")...)
+		t.Log(out)
+		check(t, err)
+	})
+	if i := slices.IndexFunc(bad, func(n int) bool { return !slices.Contains(repeats, n) }); i >= 0 {
+		t.Errorf("record %d of the canary was not replayed", bad[i])
+	}
+	if i := slices.IndexFunc(repeats, func(n int) bool { return !badPartitions[n%partitions] }); i >= 0 {
+		t.Errorf("record %d was replayed, although the canary never had its partition", repeats[i])
 	}
 }
