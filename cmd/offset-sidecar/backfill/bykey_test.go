@@ -246,26 +246,30 @@ func TestNoFlagAcceptsMembersWithoutAPause(t *testing.T) {
 	expectProcessed(t, launcher.expect(0), orders(20, 30))
 }
 
-func TestNoCopyStartsBeforeTheGroupHasBeenStoppedForTheFinalWait(t *testing.T) {
+func TestCopiesStartAtOnceButGetNothingBeforeTheFinalWait(t *testing.T) {
 	addr, admin := keyedKafka(t, 10, 3)
-	const finalWait = 2 * time.Second
-	started := filepath.Join(t.TempDir(), "started")
+	const finalWait = 5 * time.Second
 	began := time.Now()
-	launcher := startLauncher(t, groupArgs(addr, ": >"+started+"; "+plain, "--final-wait", finalWait.String(), "--trust-commits"))
-	wait.NoError(t, func() error {
-		_, err := os.Stat(started)
-		return err
-	})
+	launcher := startLauncher(t, groupArgs(addr, "export SHOW_ASSIGNMENT=1; "+plain, "--final-wait", finalWait.String(), "--trust-commits"))
+	launcher.await("has partitions")
 	if waited := time.Since(began); waited < finalWait {
-		t.Errorf("a copy has started after %v", waited)
+		t.Errorf("a copy has got its partition after %v", waited)
 	}
-	launcher.expect(0)
+	expectProcessed(t, launcher.expect(0), orders(20, 30))
 
 	moveBilling(t, admin, 20)
 	launcher = startLauncher(t, groupArgs(addr, plain, "--final-wait", "1h"))
-	launcher.await("Waiting for --final-wait")
+	launcher.await("is running in worker")
 	moveBilling(t, admin, 21)
-	expectProcessed(t, launcher.expect(1, "is at offset 21", "No copy was started"), nil)
+	expectProcessed(t, launcher.expect(1, "is at offset 21", "No record was delivered"), nil)
+}
+
+func TestCopyThatEndsDuringTheFinalWaitCostsNoRetry(t *testing.T) {
+	addr, _ := keyedKafka(t, 10, 3)
+	ran := filepath.Join(t.TempDir(), "ran")
+	endsOnce := fmt.Sprintf("[ -e %s ] || { : >%[1]s; exit 0; }; %s", ran, plain)
+	args := groupArgs(addr, endsOnce, "--final-wait", "3s", "--trust-commits", "--retries", "0")
+	expectProcessed(t, expectRun(t, args, 0, "starts again after --final-wait"), orders(20, 30))
 }
 
 func TestFailureByKeyLeavesTheGroupAtWhatSomePartHasLeft(t *testing.T) {
