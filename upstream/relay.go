@@ -44,6 +44,7 @@ type relayPool struct {
 	mu           sync.Mutex
 	idle         []*relayConn                 // most recently used last
 	coordinators map[string]cachedCoordinator // by group
+	sweptAt      time.Time                    // when the expired coordinators were last removed
 	closed       bool
 
 	pacing      chan struct{} // held by the first request that waits in getPaced
@@ -121,11 +122,7 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	c.relays.mu.Lock()
 	defer c.relays.mu.Unlock()
 	now := time.Now()
-	for id, p := range c.relays.coordinators {
-		if now.Sub(p.until) >= expiredCoordinatorTTL {
-			delete(c.relays.coordinators, id)
-		}
-	}
+	c.relays.forgetExpiredCoordinators(now)
 	if cached := c.relays.coordinators[group]; now.Before(cached.until) { // a concurrent lookup finished first
 		return cached.addr, nil
 	}
@@ -138,6 +135,20 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 		generation: cached.generation,
 	}
 	return addr, nil
+}
+
+// forgetExpiredCoordinators removes those that not even an urgent request may use. It does so at most once a second,
+// because thousands of new groups may each call it. The caller holds mu.
+func (r *relayPool) forgetExpiredCoordinators(now time.Time) {
+	if now.Sub(r.sweptAt) < time.Second {
+		return
+	}
+	r.sweptAt = now
+	for id, cached := range r.coordinators {
+		if now.Sub(cached.until) >= expiredCoordinatorTTL {
+			delete(r.coordinators, id)
+		}
+	}
 }
 
 // findCoordinator asks the upstream cluster for the address of a group's coordinator.
