@@ -154,3 +154,18 @@ func TestManyExpiredKeysStayDeletedAfterDeploys(t *testing.T) {
 		t.Errorf("%d records are left, want only the live one", left)
 	}
 }
+
+func TestPassesWaitInProportionToTheLog(t *testing.T) {
+	for sizeMiB, wantMiB := range map[int64]int64{0: 8, 5: 20, 20: 64, 200: 100} {
+		var c compactor
+		now := time.Now()
+		c.lastPass.Store(now.UnixMilli())
+		c.sizeAfterPass.Store(sizeMiB << 20)
+		c.addWritten(wantMiB<<20 - 1)
+		wasDue := c.due(now)
+		c.addWritten(1)
+		if wasDue || !c.due(now) {
+			t.Errorf("a log of %d MiB does not get its next pass after %d MiB", sizeMiB, wantMiB)
+		}
+	}
+}

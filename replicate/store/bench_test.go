@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -103,4 +104,60 @@ func BenchmarkHistory(b *testing.B) {
 		}
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(index*keys), "ns/record")
+}
+
+// BenchmarkManyKeys measures the CPU time of the whole store, background work included, while 100 groups each commit
+// 1,000 partitions every 5 s. An iteration is a minute of that.
+func BenchmarkManyKeys(b *testing.B) {
+	const groups, partitions, rounds = 100, 1000, 12
+	recordTime := func(key, value []byte) (int64, int64, bool, bool) {
+		return parseDated(key, value[:min(16, len(value))])
+	}
+	s, err := Open(Options{Dir: b.TempDir(), Memory: 256 << 20, RecordTime: recordTime})
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer s.Close()
+
+	// The benchmark runs the flushes and passes itself, on its own clock.
+	close(s.stop)
+	s.workers.Wait()
+	s.stop = make(chan struct{})
+
+	now, index, began := time.Now(), uint64(0), cpuTime(b)
+	for b.Loop() {
+		for range rounds {
+			for g := range groups {
+				records := make([]Record, partitions)
+				for p := range records {
+					records[p] = datedRecord(int32(g%50), fmt.Sprintf("the-group-%03d/its-topic/%04d", g, p), now, int64(index))
+					records[p].Value = append(records[p].Value, make([]byte, 36)...)
+				}
+				index++
+				err := s.Append(index, 1, 1, index+1, now, records)
+				if flushAt, _ := s.opt.tailLimits(); err == nil && s.tailBytes >= flushAt {
+					err = s.Flush(wholeTail)
+				}
+				if err != nil {
+					b.Fatal(err)
+				}
+			}
+
+			now = now.Add(compactCheckInterval)
+			if s.compactor.due(now) {
+				if err := s.compactAt(now); err != nil {
+					b.Fatal(err)
+				}
+			}
+		}
+	}
+	b.ReportMetric(float64(cpuTime(b)-began)/float64(index*partitions), "CPU-ns/offset")
+}
+
+func cpuTime(b *testing.B) time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"sync"
@@ -19,7 +20,10 @@ const (
 
 	compactCheckInterval = 5 * time.Second
 	compactBytes         = 8 << 20 // minimum of new bytes that triggers a pass; see compactor.due
-	compactMaxDelay      = 10 * time.Minute
+	// A pass reads every key, however little is new. So it waits for compactGrowth times the log, up to compactGrowthBytes.
+	compactGrowth      = 4
+	compactGrowthBytes = 64 << 20
+	compactMaxDelay    = 10 * time.Minute
 )
 
 // compactor schedules the compaction passes over the compacted log. It is unrelated to badger's compactors.
@@ -39,7 +43,8 @@ func (c *compactor) due(now time.Time) bool {
 	written := c.bytesSincePass.Load()
 	sincePass := now.Sub(time.UnixMilli(c.lastPass.Load()))
 
-	hasGrown := written >= max(compactBytes, c.sizeAfterPass.Load()/2)
+	size := c.sizeAfterPass.Load()
+	hasGrown := written >= max(compactBytes, min(compactGrowth*size, compactGrowthBytes), size/2)
 	hasOldWrites := written > 0 && sincePass >= compactMaxDelay
 	mayHaveExpired := sincePass >= tombstoneAge/4
 	return hasGrown || hasOldWrites || mayHaveExpired
@@ -202,7 +207,7 @@ func (s *Store) compactPartition(partition int32, now time.Time, level int) (lef
 	return run.keptBytes, err
 }
 
-// eachBlock calls f with a copy of each block of the partition.
+// eachBlock calls f with each block of the partition. The arguments are valid only during the call.
 func (c *compactRun) eachBlock(txn *badger.Txn, f func(key, value []byte) error) error {
 	opt := badger.DefaultIteratorOptions
 	opt.PrefetchValues = false
@@ -213,11 +218,8 @@ func (c *compactRun) eachBlock(txn *badger.Txn, f func(key, value []byte) error)
 		if c.s.isClosing() {
 			return ErrClosing
 		}
-		value, err := it.Item().ValueCopy(nil)
-		if err != nil {
-			return err
-		}
-		if err := f(it.Item().KeyCopy(nil), value); err != nil {
+		item := it.Item()
+		if err := item.Value(func(value []byte) error { return f(item.Key(), value) }); err != nil {
 			return err
 		}
 	}
@@ -250,11 +252,14 @@ func (c *compactRun) prepare(txn *badger.Txn) error {
 			return nil
 		})
 	})
-	if err != nil {
+	if err != nil || !c.keepsHistory() {
 		return err
 	}
 	return c.lookAhead(txn)
 }
+
+// keepsHistory reports whether the run's retention level keeps any superseded record.
+func (c *compactRun) keepsHistory() bool { return len(retentionLevels[c.retentionLevel]) > 0 }
 
 // compactRun is one compaction pass over one partition.
 type compactRun struct {
@@ -295,6 +300,8 @@ func (c *compactRun) addBlock(key, value []byte) error {
 			return err
 		}
 	}
+
+	key, value = bytes.Clone(key), bytes.Clone(value)
 	c.batchKeys = append(c.batchKeys, key)
 	return decodeBlock(key, value, func(r *Stored) bool {
 		keep, tombstone := c.keep(r)
@@ -326,7 +333,7 @@ func (c *compactRun) keep(r *Stored) (keep, tombstone bool) {
 	case r.Offset >= c.lastOffset:
 		return true, false
 	case p != nil && p.newestOffset > r.Offset:
-		return c.levelsKeeping(r, p).has(c.retentionLevel), false
+		return c.keepsHistory() && c.levelsKeeping(r, p).has(c.retentionLevel), false
 	case r.Value == nil && p != nil:
 		return !p.expired, p.expired
 	case r.Value == nil:
@@ -351,7 +358,8 @@ func (c *compactRun) writeBack() error {
 
 func (c *compactRun) resetBatch() {
 	c.batchKeys = nil
-	c.kept = nil
+	clear(c.kept)
+	c.kept = c.kept[:0]
 	c.batchBytes = 0
 	c.removed = 0
 	c.expiredTombstones = nil

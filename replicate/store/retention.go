@@ -198,9 +198,13 @@ func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (lev
 		if err != nil {
 			return 0, err
 		}
-	}
-	for bytes[level] > historyBytes { // the coarsest level keeps nothing
-		level++
+
+		for bytes[level] > historyBytes { // the coarsest level keeps nothing
+			level++
+		}
+		if level == len(retentionLevels)-1 {
+			break
+		}
 	}
 	return level, nil
 }
