@@ -29,7 +29,7 @@ type firstJoin struct {
 }
 
 // FirstJoin reports whether a client has joined a group through this sidecar, with or without partitions. If none has,
-// problem says why.
+// problem explains that.
 func (p *Proxy) FirstJoin() (hasJoined bool, problem string) { return p.firstJoin.result() }
 
 func (f *firstJoin) result() (hasJoined bool, problem string) {
@@ -166,7 +166,7 @@ func explainJoinError(req kmsg.Request, err *kerr.Error) (cause, hint string) {
 	case err.Retriable:
 		return "the coordinator cannot serve the group at the moment", "if this lasts, run 'offset-sidecar status'"
 	case isTemporaryJoinError(err):
-		return "a rebalance went on without its assignment", "if this lasts, check the logs of the group's members"
+		return "a rebalance continued without its assignment", "if this lasts, check the logs of the group's members"
 	}
 	return strings.TrimSuffix(err.Description, "."), "run 'offset-sidecar groups explain' on the group"
 }
