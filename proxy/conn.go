@@ -37,7 +37,8 @@ type conn struct {
 	saslPassthrough   bool         // the client logged in itself, so only primary is authenticated as it
 	servedLocally     bool         // has sent a group request, or read the offsets topic
 	watchRound        uint64       // the last readTracker round in which it has sent a Fetch
-	limitRound        uint64       // likewise for the limitTable, as the client of a limited group
+	fetchRound        uint64       // the limitTable round of its last Fetch
+	sessionRound      uint64       // likewise, of the last one as the client of a limited group
 	guarded           guardedTopic // see lentlogin.go
 	acls              *clientACLs  // nil unless Config.CheckACLs is set; the pointer never changes
 

@@ -17,6 +17,8 @@
 //   - Sidecars tell each other when they last heard from members, so a failover restarts no session (silence.go).
 //   - During a live seek, the coordinator is told which offsets the consumers fetch in its partitions (watches.go,
 //     reads.go). At other times, Fetch requests are not decoded for that.
+//   - The Fetch responses of a group with a rate limit are cut and delayed to this sidecar's share of it (limits.go,
+//     shares.go, limitedfetch.go). Without a limit, that costs a Fetch two atomic loads.
 //   - A recovery closes no client connection, and resubmits no request to the new cluster (backend.go).
 //   - A librdkafka producer that waits for a coordinator that it has discarded is woken up (transactions.go).
 //   - A producer's Produce and TxnOffsetCommit requests wait up to 500 ms for each other (txnturns.go).
@@ -37,8 +39,9 @@
 //   - A slow request is copied to at most two other brokers, and the first response is used (copies.go). While that has
 //     recently been of no use, nothing is copied (health.go).
 //
-// The proxy decodes records only to extract trace contexts (recordtraces.go), and never retries a write that a broker
-// may have executed. It knows nothing about raft or the storage engine, and persists small values through a [Store].
+// The proxy decodes records only for a rate limit and to extract trace contexts (recordtraces.go), and never retries a
+// write that a broker may have executed. It knows nothing about raft or the storage engine, and persists small values
+// through a [Store].
 //
 // # Routing
 //
@@ -120,6 +123,7 @@
 //	our own members      clients, members, ownmember, departures, leave, silence, memberprogress, consumerprogress,
 //	                     firstjoin
 //	live seeks           watches, reads
+//	rate limits          limits, shares, limitedfetch
 //	transactions         transactions, txnturns
 //	logins               login, lentlogin, acls
 //	tracing              spans, recordtraces
@@ -137,7 +141,7 @@
 //	per link                      write, closeIfSilent
 //	per peer connection           ServePeer, which reads, and write
 //	per proxy                     saveTableLoop, maintainListeners, resumeSessions, followActive, watchForSuspension,
-//	                              reportSilence, reportReads
+//	                              reportSilence, reportReads, reportNeeds
 //
 // Shutdown stops them all.
 package proxy

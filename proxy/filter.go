@@ -109,12 +109,19 @@ func (c *conn) respondFiltered(s *slot) error {
 	if err := c.noteResponse(s); err != nil {
 		return err
 	}
-
-	response, hold, err := c.readFiltered(s, 4+size)
-	if err != nil {
+	if err := c.relayFiltered(s, 4+size); err != nil {
 		return err
 	}
 	s.upstream.requestDone()
+	return nil
+}
+
+// relayFiltered is respondFiltered for a response whose header has arrived.
+func (c *conn) relayFiltered(s *slot, total int) error {
+	response, hold, err := c.readFiltered(s, total)
+	if err != nil {
+		return err
+	}
 	if err := c.flush(); err != nil {
 		return err
 	}

@@ -71,14 +71,18 @@ type limitedFetch struct {
 	conn     *conn
 	pacer    *pacer
 	offsets  map[fetchedPartition]int64
-	isShrunk bool // it asks for fewer bytes than the client does
+	first    fetchedPartition // in the request
+	isShrunk bool             // it asks for fewer bytes than the client does
 	deadline time.Time
 }
 
 // limitFetch sends the next request, a Fetch, if it is a limited group's. Otherwise it stays in the buffer.
 func (c *conn) limitFetch(h wire.RequestHeader, total int) (handled bool, err error) {
+	c.fetchRound = c.proxy.limits.round.Load()
+	if c.fetchRound == 0 {
+		return false, nil
+	}
 	sender := c.clientOf(h)
-	round := c.proxy.limits.round.Load()
 	limits := c.proxy.limitsOf(clientKey{sender.ID, sender.Host})
 	if len(limits) == 0 || total > int(c.proxy.config.MaxGroupFrame) {
 		return false, nil
@@ -93,11 +97,13 @@ func (c *conn) limitFetch(h wire.RequestHeader, total int) (handled bool, err er
 	}
 
 	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.FetchRequestTopic) bool { return len(t.Partitions) == 0 })
-	i := slices.IndexFunc(limits, func(l groupLimit) bool { return c.proxy.namesAny(req, l.Topics) })
+	i := slices.IndexFunc(limits, func(l groupLimit) bool {
+		return slices.ContainsFunc(req.Topics, func(t kmsg.FetchRequestTopic) bool { return c.proxy.covers(l, t.Topic, t.TopicID) })
+	})
 
 	// A request in a fetch session does not name all its partitions (KIP-227). The first one of the next session will.
-	mayHideTopics := round != c.limitRound
-	c.limitRound = round
+	mayHideTopics := c.fetchRound != c.sessionRound
+	c.sessionRound = c.fetchRound
 	if req.SessionEpoch > 0 && (i >= 0 || mayHideTopics) {
 		wire.BreakFetchSession(h.APIVersion, frame[h.Length:])
 		return false, nil
@@ -109,6 +115,25 @@ func (c *conn) limitFetch(h wire.RequestHeader, total int) (handled bool, err er
 	fetch := &limitedFetch{conn: c, pacer: limits[i].pacer}
 	fetch.prepare(req)
 	return true, c.sendFilteredFetch(h, req, total, fetch.trim)
+}
+
+// precedesLimit reports whether a Fetch was relayed unchanged, and may have been waiting at its broker when a limit began.
+func (c *conn) precedesLimit(s *slot) bool {
+	round := c.proxy.limits.round.Load()
+	return round != 0 && round != s.limitRound && s.split == nil && len(c.proxy.limitsOf(c.registration.key)) > 0
+}
+
+// withholdLimited is the responseFilter for such a Fetch. Its offsets are not known, so it leaves no records.
+func (c *conn) withholdLimited(resp *kmsg.FetchResponse) (hold func()) {
+	limits := c.proxy.limitsOf(c.registration.key)
+	for _, t := range resp.Topics {
+		if slices.ContainsFunc(limits, func(l groupLimit) bool { return c.proxy.covers(l, t.Topic, t.TopicID) }) {
+			for i := range t.Partitions {
+				t.Partitions[i].RecordBatches = []byte{}
+			}
+		}
+	}
+	return func() {}
 }
 
 // limitsOf returns copies of the limits of the groups in which a client has a member.
@@ -123,18 +148,16 @@ func (p *Proxy) limitsOf(client clientKey) (limits []groupLimit) {
 	return limits
 }
 
-// namesAny reports whether a request names one of some topics. An id counts as theirs until it has been looked up.
-func (p *Proxy) namesAny(req *kmsg.FetchRequest, topics []string) bool {
-	return slices.ContainsFunc(req.Topics, func(t kmsg.FetchRequestTopic) bool {
-		name, isKnown := t.Topic, t.Topic != ""
-		if !isKnown {
-			name, isKnown = p.upstream.TopicName(t.TopicID)
-		}
-		if !isKnown && p.limits.mayLookUpTopic() {
-			p.upstream.Refresh(nil, [][16]byte{t.TopicID}, func(error) {})
-		}
-		return !isKnown || slices.Contains(topics, name)
-	})
+// covers reports whether a limit applies to a topic, given by its name or id. It does until the id has been looked up.
+func (p *Proxy) covers(limit groupLimit, name string, id [16]byte) bool {
+	isKnown := name != ""
+	if !isKnown {
+		name, isKnown = p.upstream.TopicName(id)
+	}
+	if !isKnown && p.limits.mayLookUpTopic() {
+		p.upstream.Refresh(nil, [][16]byte{id}, func(error) {})
+	}
+	return !isKnown || slices.Contains(limit.Topics, name)
 }
 
 func (t *limitTable) mayLookUpTopic() bool {
@@ -158,6 +181,7 @@ func (f *limitedFetch) prepare(req *kmsg.FetchRequest) {
 	}
 
 	f.pacer.sort(req.Topics)
+	f.first = fetchedPartition{req.Topics[0].Topic, req.Topics[0].TopicID, req.Topics[0].Partitions[0].Partition}
 	req.SessionEpoch = -1
 	req.MaxBytes = min(req.MaxBytes, pace.MaxFetchBytes)
 	if recordBytes := f.conn.recordBytes.Load(); recordBytes > 0 {
@@ -171,7 +195,9 @@ func (f *limitedFetch) prepare(req *kmsg.FetchRequest) {
 func (f *limitedFetch) trim(resp *kmsg.FetchResponse) (hold func()) {
 	room := f.pacer.Step()
 	var records, backlog int64
-	var served []fetchedPartition
+
+	// A partition with an error must not keep the first place.
+	served := []fetchedPartition{f.first}
 	f.eachPartition(resp, func(at fetchedPartition, p *kmsg.FetchResponseTopicPartition) {
 		backlog += max(0, p.LastStableOffset-f.offsets[at])
 		if records >= room {

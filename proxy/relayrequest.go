@@ -31,6 +31,7 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 		correlation: h.CorrelationID,
 		rewrite:     r.action == rewrite,
 		maxWait:     wait.max,
+		limitRound:  c.fetchRound,
 	}
 
 	// The transactional id comes before the acks, so it is buffered by now.

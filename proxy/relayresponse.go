@@ -44,6 +44,9 @@ func (c *conn) relay(s *slot) error {
 
 	total := 4 + size
 	switch {
+	case s.apiKey == keyFetch && c.precedesLimit(s):
+		s.filterResponse = c.withholdLimited
+		return c.relayFiltered(s, total)
 	case s.apiKey == keyShareFetch && total >= spliceThreshold:
 		return c.relayShareFetch(s, total)
 	case c.proxy.wantsRecords(s) && size <= int(c.proxy.config.MaxFrame) && c.takeFreeMemory(total):

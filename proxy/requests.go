@@ -118,7 +118,7 @@ func (c *conn) readRequest() error {
 		}
 	}
 
-	if h.APIKey == keyFetch && c.proxy.limits.hasLimits() {
+	if h.APIKey == keyFetch {
 		if handled, err := c.limitFetch(h, total); handled || err != nil {
 			return err
 		}

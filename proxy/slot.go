@@ -45,6 +45,7 @@ type slot struct {
 	exchange        *exchange     // set if the response is for the reader
 	upstream        *upstreamConn
 	noAckSentBefore uint32 // upstream.noAcks.sentCount when the request was sent
+	limitRound      uint64 // for a Fetch: the limitTable round in which it was found not to be limited
 	lostCopies      uint8  // copies of the request that other brokers have not responded to in time
 	retainedBytes   int    // memory retained until the response is written
 	request         []byte // the whole frame, if any broker can serve it or txn is set

@@ -121,6 +121,22 @@ func TestThrottleRevokesNothingIfAPartitionHasNoOffset(t *testing.T) {
 	})
 }
 
+func TestLimitCoversAFetchThatWasAlreadyWaiting(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		cluster := program.StartCluster(t, 1)
+		g := startQuietGroup(t, cluster, classicProtocol)
+		member := g.members[cluster.Pods[0]]
+		time.Sleep(time.Second)
+		cluster.Pods[0].Output("groups", "throttle", g.name, "--rate", "5", "--execute")
+
+		g.produce(groupOffsets{committedPartition: 1000})
+		if got := g.poll(member); len(got) != 1 || got[0].Offset != 1 {
+			t.Errorf("the first poll has returned %d records, want only the next one", len(got))
+		}
+	})
+}
+
 func TestThrottleNeedsForceToSlowAnotherGroup(t *testing.T) {
 	inOnePod(t, func(t *testing.T, pod *sidecartest.Pod, r *backlogReader) {
 		other := pod.Client(kgo.ConsumerGroup("audit"), kgo.ConsumeTopics(r.name), kgo.ClientID(pod.Name))

@@ -92,6 +92,7 @@ func TestCommandsRequirePermissions(t *testing.T) {
 		{malformed, []Permission{readGroup}},
 		{control(group.PauseAction), []Permission{readGroup}},
 		{control(group.ResumeAction), []Permission{readGroup}},
+		{control(group.ThrottleAction), []Permission{readGroup}},
 		{command.ControlRequest("g", &pauseWithStart, false), []Permission{readGroup, onTopic(read, "t")}},
 		{seekWithScope, []Permission{readGroup, onTopic(read, "t")}},
 		{control(group.SeekAction), []Permission{readGroup, onTopic(read, "t")}},
