@@ -17,8 +17,8 @@ import (
 // logLookupInterval is the timeout of a lookup of log offsets, and the pause before one is repeated.
 const logLookupInterval = 10 * time.Second
 
-// Watcher has all sidecars report the Fetch requests for some partitions, with [Coordinator.ReportReads]. Its methods
-// run on the event loop, and must not block.
+// Watcher has all sidecars report the Fetch requests for some partitions, with [Coordinator.ReportReads], and enforce
+// rate limits. Its methods run on the event loop, and must not block.
 type Watcher interface {
 	// Watch replaces the list. It is called before the first response of an activation, and for each change before any
 	// response that depends on it.

@@ -22,6 +22,7 @@
 //	seeks and pauses      control, control_{audit,command,encoding,events,frameworks,members,record}
 //	                      pause, pause_{copy,entries,offsets,removal,rules}, seek
 //	                      seek_{guard,logs,newcomers,progress,reads,revocation,verdict}
+//	rate limits           limit
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
 //	ownership             edit, base, start, consumer_handover, static_handover
 //	diagnostics           activity, cause, classic_cause, commithistory, departures, describe, jumps, overview,
@@ -129,6 +130,9 @@
 // The owner's sidecar reports where it began to read (seek_reads.go). The seek is Ignored while it reads elsewhere, and
 // Replaced if a client outside the group commits. [Description.JudgeSeek] turns that into a verdict. Commits that may
 // be old positions are deferred (seek_guard.go), and reports show them in place of the stored offsets.
+//
+// The same record has the rate limit, which the proxies enforce (limit.go). A new or lower one withholds all partitions
+// once, as a seek does, so that the clients drop what they have prefetched.
 //
 // # Diagnostics
 //
