@@ -12,7 +12,8 @@
 //	migration     adopting and handing over running groups
 //	transactions  offsets that are committed in transactions
 //	seek          live seeks and pauses
-//	frameworks    the same, with applications on frameworks; it checks the manual's table
+//	throttle      rate limits
+//	frameworks    seeks and pauses, with applications on frameworks; it checks the manual's table
 //	backfill      extra workers that process a range of offsets
 //	cluster       failover, network partitions, rollouts, upgrades and recovery
 //	security      ACLs, TLS and peer authentication
@@ -84,7 +85,8 @@
 // "work BOOTSTRAP TOPIC GROUP MODE COMMITS" imitates an application, with the library's default heartbeats, until it
 // is killed. It prints "read MICROS P OFFSET" for each record and then takes 10 ms. COMMITS is auto, or batch to commit
 // 300 ms after each batch of up to 50 records; the Python drivers also have record. A record with the value crash, hang,
-// retry, close or unsubscribe makes it do that, and slow takes a second, if the driver supports it. librdkafka reads
+// retry, close or unsubscribe makes it do that, slow takes a second and instant no time,
+// if the driver supports it. librdkafka reads
 // E2E_MAX_POLL_MS. The kafka-go driver has only this subcommand.
 //
 // "serve BOOTSTRAP TOPIC GROUP MODE" is an application on a framework, with that framework's default settings. It prints

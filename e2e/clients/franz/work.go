@@ -31,6 +31,8 @@ func work(bootstrap, topic, group, mode string, auto bool) error {
 		for _, r := range records {
 			fmt.Println("read", time.Now().UnixMicro(), r.Partition, r.Offset)
 			switch string(r.Value) {
+			case "instant":
+				continue
 			case "crash":
 				os.Exit(1)
 			case "hang":

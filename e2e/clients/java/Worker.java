@@ -64,7 +64,7 @@ public class Worker {
     System.out.println("read " + now + " " + partition + " " + offset);
     if (value.equals("crash")) Runtime.getRuntime().halt(1);
     while (value.equals("hang")) LockSupport.park();
-    LockSupport.parkNanos(10_000_000);
+    if (!value.equals("instant")) LockSupport.parkNanos(10_000_000);
     return !value.equals("retry");
   }
 

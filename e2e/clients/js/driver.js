@@ -56,7 +56,7 @@ async function work(groupId, mode, commits) {
       for (const { offset, value } of some) {
         say(`read ${Date.now() * 1000} ${partition} ${offset}`);
         if (String(value) === 'retry') throw new Error('poison record');
-        await sleep(String(value) === 'hang' ? 3600_000 : 10);
+        if (String(value) !== 'instant') await sleep(String(value) === 'hang' ? 3600_000 : 10);
         resolveOffset(offset);
       }
       if (auto) return;

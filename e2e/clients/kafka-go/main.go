@@ -27,7 +27,9 @@ func main() {
 			if string(m.Value) == "hang" {
 				time.Sleep(time.Hour)
 			}
-			time.Sleep(10 * time.Millisecond)
+			if string(m.Value) != "instant" {
+				time.Sleep(10 * time.Millisecond)
+			}
 		}
 		if len(batch) == 0 {
 			continue

@@ -14,7 +14,7 @@ def process(partition, offset, value):
     print("read", time.time_ns() // 1000, partition, offset, flush=True)
     if value == b"crash":
         os._exit(1)
-    return {b"hang": 3600, b"slow": 1}.get(value, RECORD_TIME)
+    return {b"hang": 3600, b"slow": 1, b"instant": 0}.get(value, RECORD_TIME)
 
 
 def librdkafka(bootstrap, topic, group, mode, auto):

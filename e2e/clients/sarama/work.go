@@ -48,7 +48,9 @@ func (w worker) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama.Consume
 		case "hang":
 			time.Sleep(time.Hour)
 		}
-		time.Sleep(10 * time.Millisecond)
+		if string(r.Value) != "instant" {
+			time.Sleep(10 * time.Millisecond)
+		}
 		s.MarkMessage(r, "")
 		if batch++; !w.auto && (batch == 50 || len(claim.Messages()) == 0) {
 			time.Sleep(300 * time.Millisecond)
