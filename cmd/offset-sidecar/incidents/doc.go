@@ -8,6 +8,7 @@
 //	events      restarts, rollouts and faults
 //	ledger      what the applications have processed, and what the commands have printed
 //	rules       the promises, which are checked against the ledger alone
+//	limits      stories with rate limits, and their rules
 //
 // TestIncidents plays many short stories, and TestClusterAges a long one. A seed fixes the world and the order of each
 // actor's steps, but not the scheduling of goroutines, so a failure may take a few runs to replay.

@@ -119,6 +119,7 @@ func (c *consumer) fetchLoop() {
 			c.app.noteBrokenSession()
 		}
 		for _, p := range partitions {
+			c.app.noteDelivery(&p, offsets[p.Partition])
 			c.receive(&p, cursors[p.Partition], offsets[p.Partition])
 		}
 	}

@@ -23,6 +23,12 @@ var (
 func TestIncidents(t *testing.T) { playSeeds(t, themes, tier.Size(2, 24, 500)) }
 
 func playSeeds(t *testing.T, themes []theme, defaultCount int) {
+	forEachSeed(t, defaultCount, func(t *testing.T, random *rand.Rand) {
+		playIncident(newWorld(t, random, oneOf(random, 1, 1, 1, 3)), themes)
+	})
+}
+
+func forEachSeed(t *testing.T, defaultCount int, play func(*testing.T, *rand.Rand)) {
 	first, count := *firstSeed, *seedCount
 	if first == 0 {
 		first = tier.Size(1, 1, testseed.Random())
@@ -35,7 +41,7 @@ func playSeeds(t *testing.T, themes []theme, defaultCount int) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(testseed.One(t, seed), 0))
-			memnet.Test(t, func(t *testing.T) { playIncident(newWorld(t, random, oneOf(random, 1, 1, 1, 3)), themes) })
+			memnet.Test(t, func(t *testing.T) { play(t, random) })
 		})
 	}
 }

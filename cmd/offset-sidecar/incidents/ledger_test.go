@@ -12,6 +12,7 @@ type ledger struct {
 	partitions     []*partitionLedger
 	commands       []*period // that may change the group
 	brokenSessions int
+	deliveries     []delivery
 }
 
 type partitionLedger struct {
