@@ -27,5 +27,5 @@ func (p *Proxy) Replace(next Backend) {
 	p.table.saveAll()
 	p.limits.mu.Lock()
 	defer p.limits.mu.Unlock()
-	p.table.saveLater(limitsKey, p.limits.lastSaved)
+	p.table.saveLater(LimitsKey, p.limits.lastSaved)
 }

@@ -199,13 +199,18 @@ func (f *limitedFetch) trim(resp *kmsg.FetchResponse) (hold func()) {
 	// A partition with an error must not keep the first place.
 	served := []fetchedPartition{f.first}
 	f.eachPartition(resp, func(at fetchedPartition, p *kmsg.FetchResponseTopicPartition) {
-		backlog += max(0, p.LastStableOffset-f.offsets[at])
+		unread := max(0, p.LastStableOffset-f.offsets[at])
+		backlog += unread
 		if records >= room {
 			f.withhold(resp, at, p)
 			return
 		}
-		served = append(served, at)
 		records += f.trimPartition(resp, at, p, room-records)
+
+		// A partition also comes back empty if the others have used up the request's bytes.
+		if len(p.RecordBatches) > 0 || unread == 0 {
+			served = append(served, at)
+		}
 	})
 
 	return func() {

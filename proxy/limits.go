@@ -16,7 +16,12 @@ import (
 // of any response that assigns partitions, and renews its shares (shares.go). It obeys what it has last heard, also after
 // a restart, until a limit's time is up.
 
-const limitsKey = "proxy/limits" // value: a list of savedLimit as JSON
+const (
+	// LimitsKey is the key of the rate limits in the Store. Its value is a list of savedLimit as JSON.
+	LimitsKey = "proxy/limits"
+
+	recoveredLimitTime = time.Minute // longer than the usual session timeout
+)
 
 // savedLimit is a limit as this sidecar applies it.
 type savedLimit struct {
@@ -28,7 +33,8 @@ type savedLimit struct {
 // groupLimit is the limit of one group. Its fields are guarded by limitTable.mu.
 type groupLimit struct {
 	savedLimit
-	pacer *pacer
+	pacer   *pacer
+	cluster uint64 // the Proxy.clusterChanges at which the limit was last heard of
 }
 
 // limitTable has the limits in force. It is safe for concurrent use.
@@ -47,8 +53,10 @@ type limitTable struct {
 
 func (t *limitTable) hasLimits() bool { return t.round.Load() != 0 }
 
-// set replaces the limits. A group keeps its share.
-func (t *limitTable) set(groups []core.LimitedGroup) {
+// setLimits replaces the limits. A group keeps its share. After a recovery, the new cluster may learn of a limit only when
+// a member rejoins, so one that it has never listed stays for recoveredLimitTime.
+func (p *Proxy) setLimits(groups []core.LimitedGroup) {
+	t, cluster := &p.limits, p.clusterChanges.Load()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -59,7 +67,19 @@ func (t *limitTable) set(groups []core.LimitedGroup) {
 			l = &groupLimit{pacer: newPacer()}
 		}
 		l.LimitedGroup = g
+		l.cluster = cluster
 		l.setShare(l.Share)
+		next = append(next, l)
+	}
+
+	keepUntil := time.Now().Add(recoveredLimitTime)
+	for _, l := range t.limits {
+		if l.cluster == cluster {
+			continue
+		}
+		if l.Until.IsZero() || l.Until.After(keepUntil) {
+			l.Until = keepUntil
+		}
 		next = append(next, l)
 	}
 	t.replace(next)
@@ -103,7 +123,7 @@ func (t *limitTable) setShares(shares []limitShare) {
 
 // loadLimits restores the limits of the previous run.
 func (p *Proxy) loadLimits() {
-	raw, _ := p.backend().Store.Get(limitsKey)
+	raw, _ := p.backend().Store.Get(LimitsKey)
 	var saved []savedLimit
 	if len(raw) == 0 || json.Unmarshal(raw, &saved) != nil {
 		return
@@ -168,7 +188,7 @@ func (p *Proxy) reviewLimits(elapsed time.Duration) (report []limitShare) {
 	}
 	if !bytes.Equal(raw, t.lastSaved) {
 		t.lastSaved = raw
-		p.table.saveLater(limitsKey, raw)
+		p.table.saveLater(LimitsKey, raw)
 	}
 	return report
 }

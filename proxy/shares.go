@@ -55,7 +55,7 @@ func (w localWatcher) Limit(groups []core.LimitedGroup) {
 		}
 	}
 
-	p.limits.set(groups)
+	p.setLimits(groups)
 	limits.message = listMessage(wire.PeerLimits, groups)
 	for c := range p.published.subscribers {
 		c.respond(peerResponse{message: limits.message})

@@ -101,7 +101,7 @@ func (r *watchReceiver) receive(m *wire.PeerMessage) error {
 	case wire.PeerLimits:
 		groups, err := parseList[core.LimitedGroup](m)
 		if err == nil {
-			r.proxy.limits.set(groups)
+			r.proxy.setLimits(groups)
 			r.hasGotLimits = true
 		}
 		return err
@@ -120,7 +120,7 @@ func (r *watchReceiver) receive(m *wire.PeerMessage) error {
 
 	// The limits come first, except from 0.9.0, which has none.
 	if !r.hasGotLimits {
-		r.proxy.limits.set(nil)
+		r.proxy.setLimits(nil)
 	}
 	return nil
 }

@@ -363,7 +363,7 @@ func (m *Machine) deliverBatch(now time.Time, fetch *Fetch, c *cursor, b batch.B
 func (m *Machine) chargeBatch(now time.Time, fetch *Fetch, b batch.Batch, first int64) {
 	records := b.RecordsIn(first, math.MaxInt64)
 	fetch.room -= records
-	m.limiter.recordBytes = int64(len(b.Bytes()))/max(1, records, b.Count()) + 1
+	m.limiter.recordBytes = b.RecordBytes()
 	m.charge(now, fetch, records)
 }
 

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -50,6 +52,57 @@ func TestOnePodWithABacklogGetsTheWholeRate(t *testing.T) {
 		if at := r.positions(); got < 18*200 || slices.Min(at[:]) < 57 {
 			t.Errorf("%d records arrived in 20 s, and the group is at %v", got, at)
 		}
+	})
+}
+
+func TestRateLimitSurvivesTheRestartOfASidecarWithoutADisk(t *testing.T) {
+	if _, err := os.Stat("/dev/shm"); err != nil {
+		t.Skip("this system has no /dev/shm")
+	}
+	t.Parallel()
+	runOnCluster(t, "classic", func(t *testing.T, cluster *sidecartest.Cluster) {
+		pod := cluster.AddPodWithRole("client")
+		t.Cleanup(func() { _ = os.Remove("/dev/shm/offset-sidecar-limits-" + pod.UID) })
+		r := newBacklogReader(t, cluster, classicProtocol)
+		r.start(pod)
+		r.awaitBalance()
+		r.throttle("--rate", "20")
+		r.produce(allAt(1000))
+
+		r.expectAtMost(20, func() {
+			time.Sleep(5 * time.Second)
+			pod.Kill()
+			pod.Start()
+			time.Sleep(time.Minute)
+		})
+		r.expectRate(20)
+		r.throttle("--rate", "off")
+	})
+}
+
+// The new cluster knows the limit only once the member has rejoined.
+func TestRateLimitHoldsInAPodThatOutlivesEveryReplica(t *testing.T) {
+	t.Parallel()
+	runOnCluster(t, "classic", func(t *testing.T, cluster *sidecartest.Cluster) {
+		replicas := slices.Clone(cluster.Pods)
+		survivor := cluster.AddPodWithRole("client")
+		r := newBacklogReader(t, cluster, classicProtocol)
+		r.joinAll([]*sidecartest.Pod{survivor}, kgo.HeartbeatInterval(20*time.Second))
+		r.throttle("--rate", "20")
+		r.produce(allAt(2000))
+		r.stops[survivor] = goUntilStopped(func(ctx context.Context) {
+			for ctx.Err() == nil {
+				r.process(r.members[survivor].PollFetches(ctx).Records())
+			}
+		})
+
+		r.expectAtMost(20, func() {
+			cluster.Destroy(replicas...)
+			cluster.Replenish(4)
+			time.Sleep(2 * time.Minute)
+		})
+		r.expectRate(20)
+		r.throttle("--rate", "off") // which removes the pod's file
 	})
 }
 

@@ -199,7 +199,7 @@ func (c *control) advance(s *State) {
 func (c *control) advanceClassic(s *State, g *classicGroup) {
 	switch g.state {
 	case empty:
-		c.writeAllSeeks(s)
+		c.finishRevocation(s)
 		c.finishReassignment(s)
 
 	case stable:
@@ -215,7 +215,7 @@ func (c *control) advanceClassic(s *State, g *classicGroup) {
 // advanceConsumer implements advance for a KIP-848 group. A new epoch is all that it takes to reassign partitions,
 // because every member then reconciles with its filtered target.
 func (c *control) advanceConsumer(s *State, g *consumerGroup) {
-	c.writeRevokedSeeks(s, g)
+	c.finishUnownedRevocations(s, g)
 
 	if c.Reassign && len(g.byID) > 0 {
 		g.addGroupCause(s, SeekOrPause)

@@ -77,6 +77,8 @@ type Description struct {
 	KnowsFrameworks bool `json:"knows_frameworks,omitempty"` // only in the response to a command
 	// Only in the response to a command. It is always true, but 0.9.0 lacks it.
 	KeepsPausesApart bool `json:"keeps_pauses_apart,omitempty"`
+	// Only in the response to a command. It is always true, but 0.9.0 lacks it.
+	KnowsLimits bool `json:"knows_limits,omitempty"`
 	// KeepsPrefetch says why a limit would not revoke the partitions. It is only in the response to a throttle that was
 	// validated.
 	KeepsPrefetch string `json:"keeps_prefetch,omitempty"`

@@ -17,9 +17,9 @@ const (
 	shortReasonBytes = 40
 )
 
-// ExportPauses returns a group's pauses and limit as JSON, or "" if it has neither. If that is too large, it shortens the
+// ExportControl returns a group's pauses and limit as JSON, or "" if it has neither. If that is too large, it shortens the
 // pauses' reasons, and then leaves out all but the rules, which pause the same partitions for as long.
-func (s *State) ExportPauses(id string) string {
+func (s *State) ExportControl(id string) string {
 	c := s.controls[id]
 	if c == nil || len(c.Pauses) == 0 && c.Limit == nil {
 		return ""
@@ -43,7 +43,7 @@ func (s *State) ExportPauses(id string) string {
 	return string(text)
 }
 
-// LastPausedAt returns when the newest pause in a result of ExportPauses was made, or the zero time if it has none.
+// LastPausedAt returns when the newest pause in a result of ExportControl was made, or the zero time if it has none.
 func LastPausedAt(exported string) (at time.Time) {
 	var c Control
 	if json.Unmarshal([]byte(exported), &c) != nil {
@@ -69,11 +69,11 @@ func (s *State) WasResumedAfter(id string, at time.Time) bool {
 	})
 }
 
-// ImportPauses adds a result of ExportPauses to the pauses of a group, which it creates if necessary. It reports
+// ImportPauses adds a result of ExportControl to the pauses of a group, which it creates if necessary. It reports
 // whether there was anything to add.
 func (e Editor) ImportPauses(id, exported string) bool {
 	s := e.s
-	if exported == s.ExportPauses(id) {
+	if exported == s.ExportControl(id) {
 		return false
 	}
 
@@ -113,7 +113,7 @@ func (e Editor) ImportPauses(id, exported string) bool {
 	return true
 }
 
-// ImportLimit gives a group the limit in a result of ExportPauses, unless that has ended or been replaced. It reports
+// ImportLimit gives a group the limit in a result of ExportControl, unless that has ended or been replaced. It reports
 // whether it did.
 func (e Editor) ImportLimit(id, exported string) bool {
 	s := e.s

@@ -253,7 +253,7 @@ func TestLargeCopyOfPausesLosesReasonsBeforePartitions(t *testing.T) {
 			c.Control = c.withEntries(c.Entries.With(cmd, time.Unix(1000, 0)))
 		}
 
-		exported := (&State{controls: map[string]*control{"g": c}}).ExportPauses("g")
+		exported := (&State{controls: map[string]*control{"g": c}}).ExportControl("g")
 		var copied Control
 		if err := json.Unmarshal([]byte(exported), &copied); err != nil || len(exported) > maxExportBytes {
 			t.Fatalf("the copy of %d pauses has %d bytes (%v)", count, len(exported), err)

@@ -101,7 +101,7 @@ func (c *control) startRevocation(s *State, certainty assignmentCertainty) {
 			}
 		}
 		if !c.revocation.hasHolders() {
-			c.writeAllSeeks(s)
+			c.finishRevocation(s)
 
 			// No partition was taken from a member, so this seek needs no rebalance to return one.
 			c.Reassign = inDoubt
@@ -194,12 +194,12 @@ func (c *control) endJoinPhase(s *State, g *classicGroup) {
 
 	c.revocation.dropDeparted(func(id string) bool { return g.byID[id] != nil })
 	if !c.revocation.hasHolders() {
-		c.writeAllSeeks(s)
+		c.finishRevocation(s)
 	}
 }
 
-// writeRevokedSeeks writes the offsets of the partitions that no member of a KIP-848 group has.
-func (c *control) writeRevokedSeeks(s *State, g *consumerGroup) {
+// finishUnownedRevocations writes the offsets of the partitions that no member of a KIP-848 group has.
+func (c *control) finishUnownedRevocations(s *State, g *consumerGroup) {
 	// It is not known in which partitions a holder has positions, so all of them wait for it.
 	c.revocation.dropDeparted(func(id string) bool { return g.byID[id] != nil })
 	if c.revocation.hasHolders() {
@@ -212,20 +212,20 @@ func (c *control) writeRevokedSeeks(s *State, g *consumerGroup) {
 		return
 	}
 
-	c.writeSeeks(s, func(p Partition) bool {
+	c.finishRevocationIn(s, func(p Partition) bool {
 		topic := g.topics.byName[p.Topic]
 		return topic == nil || g.owners[partitionID{topic.id, p.Index}] == nil
 	})
 }
 
-// writeAllSeeks is writeSeeks for a group in which no member has a position in a withheld partition.
-func (c *control) writeAllSeeks(s *State) {
-	c.writeSeeks(s, func(Partition) bool { return true })
+// finishRevocation is finishRevocationIn for a group in which no member has a position in a withheld partition.
+func (c *control) finishRevocation(s *State) {
+	c.finishRevocationIn(s, func(Partition) bool { return true })
 }
 
-// writeSeeks stores the offsets of the Withheld seeks whose partitions are revoked. It adds the offsets that they
-// replace to the group's events, from where an operator can restore them.
-func (c *control) writeSeeks(s *State, isRevoked func(Partition) bool) {
+// finishRevocationIn stores the offsets of the Withheld seeks whose partitions are revoked. It adds the offsets that they
+// replace to the group's events, from where an operator can restore them. A limit's revocation ends in the same step.
+func (c *control) finishRevocationIn(s *State, isRevoked func(Partition) bool) {
 	var written []*Seek
 	for i := range c.Seeks {
 		seek := &c.Seeks[i]

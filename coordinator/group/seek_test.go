@@ -85,7 +85,7 @@ func exportedPause(t *testing.T) string {
 	if _, err := s.run("pause", []datadriven.CmdArg{{Key: "g"}}); err != nil {
 		t.Fatal(err)
 	}
-	return s.state.ExportPauses("g")
+	return s.state.ExportControl("g")
 }
 
 // seekStride separates the targets of seeks, so that any offset shows which seek it continues from.

@@ -30,7 +30,7 @@ func ClusterOfPauses(name, id string) (cluster string, ok bool) {
 // SavedPauses is the metadata of that group's offset.
 type SavedPauses struct {
 	At     time.Time       `json:"saved_at"`          // zero if nothing has been saved
-	Pauses json.RawMessage `json:"control,omitempty"` // from group.State.ExportPauses
+	Pauses json.RawMessage `json:"control,omitempty"` // from group.State.ExportControl
 }
 
 // Metadata encodes s.

@@ -433,7 +433,7 @@ func (mg *merge) apply(ed group.Editor, cluster string) {
 	id := mg.entry.id
 
 	// These steps come first, because the next Read would see no need for them once the offsets are equal.
-	m.importPauses(ed, id, mg.record, mg.result.Pauses)
+	m.importControl(ed, id, mg.record, mg.result.Pauses)
 	if mg.rejoin {
 		m.removeMembers(ed, id, "its upstream offsets may have changed while it was not claimed")
 	}

@@ -21,7 +21,7 @@ const (
 	maxPauseTopics = 3
 )
 
-// pauseCopy is the state of that copy. Its values come from [group.State.ExportPauses].
+// pauseCopy is the state of that copy. Its values come from [group.State.ExportControl].
 type pauseCopy struct {
 	wasRead  bool   // a Read has asked for it
 	isUnsure bool   // the last attempt to read or write it got no response, so stored may be wrong
@@ -109,7 +109,7 @@ var (
 func (m *Machine) CopyPauses(now time.Time, id string) error {
 	m.now = now
 	e := m.track(id)
-	local := m.state.ExportPauses(id)
+	local := m.state.ExportControl(id)
 
 	// A group without pauses needs no copy, unless there may be one to empty.
 	if local == "" && !m.mayHavePauseCopy(e) {
@@ -143,7 +143,7 @@ func (m *Machine) mayHavePauseCopy(e *entry) bool {
 // revisited.
 func (m *Machine) pausesAreDue(e *entry) bool {
 	copied := &e.pauses
-	local := m.state.ExportPauses(e.id)
+	local := m.state.ExportControl(e.id)
 	if m.cfg.EmbeddedBroker || (local == "" && copied.equals("")) {
 		return false
 	}
@@ -183,7 +183,7 @@ func (m *Machine) writePausesAction(e *entry) *Action {
 		Kind:     WritePauses,
 		Claim:    e.claim.member,
 		Topics:   topics[:min(len(topics), maxPauseTopics)],
-		Pauses:   m.state.ExportPauses(e.id),
+		Pauses:   m.state.ExportControl(e.id),
 		PauseRow: e.pauses.row,
 	}
 }
@@ -217,8 +217,8 @@ func (m *Machine) mayLackPauses(id string, record importRecord) bool {
 	return isNew || record.isUnreadSince(m.lastRecovery().at)
 }
 
-// importPauses restores the pauses and the limit that a group may lack, unless they have been ended since.
-func (m *Machine) importPauses(ed group.Editor, id string, record importRecord, pauses string) {
+// importControl restores the pauses and the limit that a group may lack, unless they have been ended since.
+func (m *Machine) importControl(ed group.Editor, id string, record importRecord, pauses string) {
 	if pauses == "" || !m.mayLackPauses(id, record) {
 		return
 	}

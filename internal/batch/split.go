@@ -47,6 +47,9 @@ func (b Batch) Bytes() []byte { return b.encoded }
 // Count returns the number of records, or 0 if the batch has the older format.
 func (b Batch) Count() int64 { return b.count }
 
+// RecordBytes returns how many of the batch's bytes there are for each record, rounded up.
+func (b Batch) RecordBytes() int64 { return int64(len(b.encoded))/max(1, b.count) + 1 }
+
 // RecordsIn returns at most how many records a consumer receives of the batch, from the offset first up to stop.
 func (b Batch) RecordsIn(first, stop int64) int64 {
 	switch {

@@ -10,11 +10,11 @@ import (
 // Limiter lets connections take turns at a Bucket, the one that has waited longest first. It is safe for concurrent use.
 // The zero value delivers nothing.
 type Limiter struct {
-	mu      sync.Mutex
-	bucket  Bucket
-	total   float64       // see SetRate
-	waiting []*Turn       // those in Await
-	changed chan struct{} // closed when one of them may have become due; nil if none listens
+	mu        sync.Mutex
+	bucket    Bucket
+	groupRate float64       // of which the bucket has a share
+	waiting   []*Turn       // those in Await
+	changed   chan struct{} // closed when one of them may have become due; nil if none listens
 
 	// Since the last call to TakeDemand.
 	delivered int64
@@ -27,17 +27,17 @@ type Turn struct {
 	backlog int64
 }
 
-// SetRate changes the records per second, which are a part of a group's total. If that total falls, so does the debt: a
+// SetRate changes the records per second, which are a share of a group's rate. If that falls, so does the debt: a
 // step at the old rate could take minutes to pay for.
-func (l *Limiter) SetRate(rate, total float64) {
+func (l *Limiter) SetRate(rate, groupRate float64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	l.bucket.SetRate(time.Now(), rate)
-	if total < l.total {
-		l.bucket.balance *= total / l.total
+	if groupRate < l.groupRate {
+		l.bucket.balance *= groupRate / l.groupRate
 	}
-	l.total = total
+	l.groupRate = groupRate
 	l.notify()
 }
 

@@ -21,7 +21,7 @@ func Trim(decoder *batch.Decoder, p *kmsg.FetchResponseTopicPartition, from, roo
 
 		// In a batch with holes, only the records show how many of them come after an offset.
 		isCountExact := from <= b.First || b.IsContiguous()
-		if kept+records > room || records > 0 && !isCountExact {
+		if records > 0 && (kept+records > room || !isCountExact) {
 			last, records = cut(decoder, b, from, room-kept)
 		}
 		kept += records
@@ -65,7 +65,7 @@ func cut(decoder *batch.Decoder, b batch.Batch, from, room int64) (_ batch.Batch
 func RecordBytes(p *kmsg.FetchResponseTopicPartition) int64 {
 	for b := range batch.Split(p) {
 		if !b.IsMarker {
-			return int64(len(b.Bytes()))/max(1, b.Count()) + 1
+			return b.RecordBytes()
 		}
 	}
 	return 0

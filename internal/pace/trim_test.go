@@ -76,7 +76,7 @@ func TestTrimLeavesExactlyTheNextRecords(t *testing.T) {
 func TestBatchThatCannotBeCutPassesWhole(t *testing.T) {
 	corrupt := encode(0, 2, []int64{0, 1, 2})
 	corrupt[len(corrupt)-1]++
-	p := kmsg.FetchResponseTopicPartition{RecordBatches: slices.Concat(corrupt, encode(3, 3, []int64{3}))}
+	p := kmsg.FetchResponseTopicPartition{RecordBatches: slices.Concat(corrupt, encode(3, 3, nil), encode(4, 4, []int64{4}))}
 	if kept := Trim(newDecoder(t), &p, 0, 1); kept != 3 || !slices.Equal(p.RecordBatches, corrupt) {
 		t.Errorf("%d records were kept in %d bytes, want the first batch as it was", kept, len(p.RecordBatches))
 	}

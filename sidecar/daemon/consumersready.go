@@ -56,17 +56,17 @@ func (s *Sidecar) consumersValue() string {
 	return s.joinedValue() + " pod " + s.config.Peers.PodIdentity()
 }
 
-// consumersFile returns where a sidecar without a data directory keeps consumersValue, or "" if it uses its store.
-func (s *Sidecar) consumersFile() string {
+// podMemoryFile returns where a sidecar without a data directory keeps a value, or "" if it uses its store.
+func (s *Sidecar) podMemoryFile(name string) string {
 	peers := &s.config.Peers
 	if peers.Role != replicate.RoleClient || peers.PodUID == "" {
 		return ""
 	}
-	return filepath.Join(podMemoryDir, "offset-sidecar-ready-"+filepath.Base(peers.PodUID))
+	return filepath.Join(podMemoryDir, "offset-sidecar-"+name+"-"+filepath.Base(peers.PodUID))
 }
 
 func (s *Sidecar) saveConsumersPassed(c *core) error {
-	if file := s.consumersFile(); file != "" {
+	if file := s.podMemoryFile("ready"); file != "" {
 		return os.WriteFile(file, []byte(s.consumersValue()), 0o600)
 	}
 	return c.node.Local().Put(consumersKey, []byte(s.consumersValue()))
@@ -76,7 +76,7 @@ func (s *Sidecar) saveConsumersPassed(c *core) error {
 // error, it only has to wait for a member's next heartbeat.
 func (s *Sidecar) hadConsumersPassed() bool {
 	value, _ := s.node().Local().Get(consumersKey)
-	if file := s.consumersFile(); file != "" {
+	if file := s.podMemoryFile("ready"); file != "" {
 		value, _ = os.ReadFile(file)
 	}
 	return string(value) == s.consumersValue()

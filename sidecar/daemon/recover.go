@@ -82,7 +82,9 @@ func (s *Sidecar) replaceCore(order recovery.Order) error {
 
 	s.offsetsTopic.ReplaceLog(func() { s.current.Store(c) })
 	s.startCore(c)
-	s.proxy.Replace(proxy.Backend{Node: c.node.ID(), Coordinator: c.coordinator, Store: c.node.Local(), Peers: c.node})
+	s.proxy.Replace(proxy.Backend{
+		Node: c.node.ID(), Coordinator: c.coordinator, Store: s.proxyStore(c.node.Local()), Peers: c.node,
+	})
 	s.attach(c)
 	s.recordUpstreamID(s.upstream.Brokers())
 	if s.joined.Load() {

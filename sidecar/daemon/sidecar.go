@@ -239,7 +239,7 @@ func (s *Sidecar) openProxy() error {
 		RecordLinks:      s.config.Tracing.RecordLinks,
 
 		GuardOffsetsTopic: s.guardsOffsetsTopic(),
-	}, s.coordinator(), s.upstream, s.node().Local(), peers, s.metrics)
+	}, s.coordinator(), s.upstream, s.proxyStore(s.node().Local()), peers, s.metrics)
 	if err := s.proxy.Start(); err != nil {
 		if free := s.fallbackAddr("listen", c.Listen, err); free != "" {
 			s.config.Proxy.Listen = free

@@ -143,6 +143,7 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	described.RecordsAuthor = true
 	described.KnowsFrameworks = true
 	described.KeepsPausesApart = true
+	described.KnowsLimits = true
 
 	// The offsets and pauses are copied upstream without delay, and the description shows how far that has got.
 	rt.loop.Update(func(now time.Time, m *ownership.Machine) {

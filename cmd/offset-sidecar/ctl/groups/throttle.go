@@ -131,7 +131,7 @@ func (t *throttleChange) plan(ctx context.Context) (hasEffect bool, err error) {
 	}
 
 	// 0.9.0 would only say that the command is malformed.
-	if d, err := t.client.Validate(ctx, t.group, nil); err == nil && !d.KeepsPausesApart {
+	if d, err := t.client.Validate(ctx, t.group, nil); err == nil && !d.KnowsLimits {
 		return false, t.refusal(errors.New("the active sidecar runs 0.9.0 or older, which has no rate limits; " +
 			"upgrade all sidecars first ('offset-sidecar members' lists the versions)"))
 	}
