@@ -138,6 +138,14 @@ func TestPrintedCommandsDoWhatTheySay(t *testing.T) {
 
 	rig.CheckContains(t, d.paste("undo"), "records to replay and 0 to skip", "4 of 4 partitions followed")
 
+	releaseCommands := regexp.MustCompile(`(?m)^ +offset-sidecar .*`).FindAllString(d.run("offset-sidecar groups history shipping --events"), -1)
+	if len(releaseCommands) != 2 {
+		t.Errorf("want an undo and a range for the first release, got %q", releaseCommands)
+	}
+	for _, command := range releaseCommands {
+		d.run(command)
+	}
+
 	d.paste("pause")
 	d.waitListed("shipping Stable paused")
 	d.waitListed("shipping Stable (moving|behind)")
