@@ -73,8 +73,8 @@ func (g *group) offsetsFrom(name string, partition int32) iter.Seq2[*topicOffset
 
 type partitionOffset struct {
 	partition int32
-	// writerMark stands for a committer whose next commit needs no change of the spans, unless it is a rewind. It is not
-	// replicated, and takes no memory beside the partition.
+	// writerMark is a cache: a number for the last committer, whose next commit changes no span unless it is a rewind.
+	// It fits into the struct's padding.
 	writerMark uint32
 	value      []byte // OffsetCommitValue
 }

@@ -67,10 +67,10 @@ type memberRelease struct {
 	from  origin
 	mark  uint32 // see committer
 
-	hasSpans         bool // its partitions have been given to its release
-	hasUnseenCommits bool // it has committed before its release was known
-	isInherited      bool // it was consuming before this activation could see it
-	isFirst          bool // its release was added to the record because of this member
+	isAssignmentRecorded bool // its partitions have been given to its release
+	hasUnseenCommits     bool // it has committed before its release was known
+	isInherited          bool // it was consuming before this activation could see it
+	isFirst              bool // its release was added to the record because of this member
 }
 
 // origin is a client together with one run of its sidecar.
@@ -201,9 +201,9 @@ func (s *State) updateReleases(id string) {
 	running := map[ReleaseID][]*memberRelease{}
 	for member, m := range g.memberReleases() {
 		running[m.id] = append(running[m.id], m)
-		if !m.hasSpans && m.id != (ReleaseID{}) {
+		if !m.isAssignmentRecorded && m.id != (ReleaseID{}) {
 			s.startSpans(g, member, m.id)
-			m.hasSpans = true
+			m.isAssignmentRecorded = true
 		}
 	}
 
@@ -270,7 +270,11 @@ func (s *State) putReleases(id string, releases []Release) {
 
 // noteUnseenCommits records that any of a group's releases may have committed offsets that its spans lack.
 func (s *State) noteUnseenCommits(id string) {
-	// An import calls this for each partition.
+	s.markIncomplete(id, func(ReleaseID) bool { return true })
+}
+
+func (s *State) markIncomplete(id string, matches func(ReleaseID) bool) {
+	// An import calls this for each partition, so the record is decoded only if that can change it.
 	value := s.Lookup(ReleasesRecord, id)
 	if !bytes.Contains(value, []byte(`"complete":`)) {
 		return
@@ -278,7 +282,9 @@ func (s *State) noteUnseenCommits(id string) {
 
 	releases := decodeReleases(value)
 	for i := range releases {
-		releases[i].Complete = false
+		if matches(releases[i].ReleaseID) {
+			releases[i].Complete = false
+		}
 	}
 	s.putReleases(id, releases)
 }
@@ -301,7 +307,7 @@ func trimReleases(releases []Release, now time.Time) (_ []Release, successors ma
 	})
 
 	for len(releases) > maxReleases {
-		i := releaseToMerge(releases)
+		i := releaseToMerge(releases, now)
 		merged, into := releases[i], &releases[i-1]
 		into.IncludesOthers = true
 		into.Complete = into.Complete && merged.Complete
@@ -320,18 +326,23 @@ func trimReleases(releases []Release, now time.Time) (_ []Release, successors ma
 	return releases, successors
 }
 
-// releaseToMerge returns the index of the release that has left, and had joined soonest after its predecessor. If all
-// are running, that is the newest.
-func releaseToMerge(releases []Release) int {
-	best := len(releases) - 1
+// releaseToMerge returns the index of the release that had joined soonest after its predecessor. It prefers those that left
+// over a day ago, which are unlikely to be repaired now, and then any that has left. If all are running, it is the newest.
+func releaseToMerge(releases []Release, now time.Time) int {
 	gap := func(i int) time.Duration { return releases[i].Joined.Sub(releases[i-1].Joined) }
-	for i := len(releases) - 1; i > 0; i-- {
-		hasLeft := !releases[i].Left.IsZero()
-		if hasLeft && (releases[best].Left.IsZero() || gap(i) < gap(best)) {
-			best = i
+	for _, leftBy := range []time.Time{now.Add(-24 * time.Hour), now} {
+		best := 0
+		for i := len(releases) - 1; i > 0; i-- {
+			hasLeft := !releases[i].Left.IsZero() && !releases[i].Left.After(leftBy)
+			if hasLeft && (best == 0 || gap(i) < gap(best)) {
+				best = i
+			}
+		}
+		if best > 0 {
+			return best
 		}
 	}
-	return best
+	return len(releases) - 1
 }
 
 // expireReleases deletes the releases of groups that no longer exist, and the spans that are of no more use.

@@ -145,9 +145,11 @@ func (p *partitionSpans) move(before, after int64) {
 
 	switch {
 	case len(p.spans) == 0:
-		// No release can have processed what is skipped.
+		// No release has had the partition.
 	case isForward:
 		p.begin(ReleaseID{}, before)
+	case before == noOffset:
+		p.spans = append(p.spans, span{start: 0, stop: after})
 	case after == noOffset:
 		// The next consumer may start anywhere.
 		p.spans = append(p.spans, span{start: before, stop: EndOfLog})

@@ -346,3 +346,41 @@ func FuzzDecodeSpans(f *testing.F) {
 		ReleasesSnapshot{blocks: map[Partition][]byte{{}: value}}.Decode()
 	})
 }
+
+func TestSkipOfAPartitionWithoutAnOffsetReachesFromTheStartOfTheLog(t *testing.T) {
+	w := newReleaseWorld(t)
+	w.run("crashes")
+	w.commit("", 501)
+	w.run("fix", 600)
+	w.expectWork("crashes (0-501) uncommitted", "fix 501-600")
+}
+
+func TestRetiredTopicMakesOnlyItsReadersIncomplete(t *testing.T) {
+	w := newReleaseWorld(t)
+	w.run("old", 10)
+	w.state.Edit(w.now, func(e Editor) {
+		e.Store("g", Offset{Partition: Partition{"other", 0}, Offset: 1})
+		w.state.deleteOffset(w.state.groups["g"], appendOffsetKey(nil, "g", "t", 0))
+	})
+	w.topic.partitions = 0
+	w.run("new")
+
+	w.now = w.now.Add(time.Hour)
+	w.state.Tick(w.now)
+	w.expectWork("old incomplete", "new")
+}
+
+func TestFreshCanaryKeepsItsNameInAFullList(t *testing.T) {
+	w := newReleaseWorld(t)
+	for i := range maxReleases {
+		w.at(i * 3600 * 2)
+		w.run(fmt.Sprint("r", i), int64(i))
+	}
+	w.now = w.now.Add(time.Minute)
+	w.run("canary", 100)
+	w.run("fix", 200)
+
+	if got := w.releases(); !strings.HasPrefix(got[len(got)-2], "canary ") {
+		t.Errorf("the releases are %q, want the canary before the last", got)
+	}
+}

@@ -125,9 +125,9 @@ func (s *State) noteCommit(id string, p Partition, offset *committedOffset, by c
 		spans.move(before, after)
 	}
 
-	// An outsider's commit may leave another's span open. After no offset, the next commit starts a span.
-	isSettled := len(spans.spans) == 0 || by.release != nil || spans.isOpenFor(ReleaseID{})
-	if slot != nil && isSettled && after != noOffset {
+	// The sender's next commit needs no change if its span is now open, or if an outsider's skips concern no release.
+	isNextCommitPlain := len(spans.spans) == 0 || by.release != nil || spans.isOpenFor(ReleaseID{})
+	if slot != nil && isNextCommitPlain && after != noOffset {
 		slot.writerMark = mark
 	}
 }
@@ -161,7 +161,7 @@ func (s *State) noteImport(id string, o Offset) {
 
 // noteAssignment makes the next Tick give a member's partitions to its release.
 func (m *memberRelease) noteAssignment(s *State, id string) {
-	m.hasSpans = false
+	m.isAssignmentRecorded = false
 	s.checkReleases(id)
 }
 
@@ -199,11 +199,13 @@ func (s *State) expireSpans(id string) {
 		}
 
 		block := s.editBlock(blockKey{id, first})
+		writers := map[ReleaseID]bool{}
 		for _, p := range block {
-			if slices.ContainsFunc(p.spans, func(sp span) bool { return sp.start != noOffset }) {
-				s.noteUnseenCommits(id)
+			for _, sp := range p.spans {
+				writers[sp.writer] = writers[sp.writer] || sp.start != noOffset
 			}
 		}
+		s.markIncomplete(id, func(release ReleaseID) bool { return writers[release] })
 		*block = spanBlock{}
 	}
 }

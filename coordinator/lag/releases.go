@@ -88,8 +88,7 @@ func (h *CommitHistory) whyIncomplete(r group.Release) string {
 	case r.JoinedEarlier:
 		return "it may have run before the sidecars first saw it"
 	case !r.Complete:
-		return "since it first joined, the group has had commits that the sidecars could not attribute to a release, " +
-			"as in Kafka or under version 0.9.0"
+		return "some of its commits may be missing from the history, as after commits in Kafka or under version 0.9.0"
 	}
 	return ""
 }

@@ -174,7 +174,7 @@ func (q *rangeQuery) rangesOf(ctx context.Context, r *foundRelease) (*rangeResul
 		}
 
 		q.addWork(result, log, rangefile.TopicID(topic.ID), &w)
-		if w.FromStartOfLog {
+		if w.FromStartOfLog || w.NeverCommitted && len(w.Skipped) > 0 {
 			fromStart = append(fromStart, p)
 		}
 	}
