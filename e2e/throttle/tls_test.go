@@ -60,6 +60,7 @@ func TestLimitHoldsWithTLS(t *testing.T) {
 	}
 	g.produce(1, 0)
 	read(1)
+	rig.Check(t, consumer.CommitUncommittedOffsets(rig.Context(t)))
 
 	g.run("throttle", "--rate", "200", "--command-config", path("client.properties"), "--execute")
 	began := time.Now()

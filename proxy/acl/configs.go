@@ -193,8 +193,8 @@ func (c *Check) commandError(r *kmsg.IncrementalAlterConfigsRequestResource, val
 // commandNeeds returns the operation on the group that a command needs, and the topics on which it needs Read.
 //
 // Asking for a group's state needs Describe. Adopting, handing over, pausing, resuming and throttling need Read,
-// with which a client could also remove the group's members. So does adding an event, or a malformed command. Storing an offset, in a
-// seek or at the start of a pause, needs what a commit needs.
+// with which a client could also remove the group's members. So does adding an event, or a malformed command.
+// Storing an offset, in a seek or at the start of a pause, needs what a commit needs.
 func commandNeeds(config kmsg.IncrementalAlterConfigsRequestResourceConfig) (op kmsg.ACLOperation, topics []string) {
 	if config.Name != command.ControlConfig || config.Value == nil {
 		return read, nil

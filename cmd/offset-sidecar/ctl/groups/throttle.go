@@ -174,7 +174,7 @@ func (t *throttleChange) printChange(old *group.Limit) {
 	}
 }
 
-// planRevocation says what happens to the records that the members have prefetched.
+// planRevocation prints what happens to the records that the members have prefetched.
 func (t *throttleChange) planRevocation(d *group.Description) {
 	out := t.invocation.Stdout
 	hasPartitions := func(m group.MemberDescription) bool { return len(m.Partitions) > 0 }
