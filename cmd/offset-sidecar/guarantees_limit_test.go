@@ -52,6 +52,10 @@ func TestOnePodWithABacklogGetsTheWholeRate(t *testing.T) {
 		if at := r.positions(); got < 18*200 || slices.Min(at[:]) < 57 {
 			t.Errorf("%d records arrived in 20 s, and the group is at %v", got, at)
 		}
+
+		r.produce(groupOffsets{120_000})
+		r.throttle("--rate", "5000")
+		r.expectRate(5000)
 	})
 }
 
