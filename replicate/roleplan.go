@@ -697,7 +697,7 @@ func (v *roleView) scoreWith(voters []*roleNode, n *roleNode, wanted int) (best,
 	last := len(voters) - 1
 	for i := range last {
 		voters[i], voters[last] = voters[last], voters[i]
-		if w := v.scoreOf(voters[:last]); w.compare(best) > 0 {
+		if w := v.scoreOf(voters[:last]); i == 0 || w.compare(best) > 0 {
 			best = w
 		}
 		voters[i], voters[last] = voters[last], voters[i]

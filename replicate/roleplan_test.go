@@ -438,3 +438,28 @@ func TestNumberedVersionIsNewerThanCommit(t *testing.T) {
 		}
 	}
 }
+
+// Whatever the revisions, a cluster in which nothing happens soon needs no more changes.
+func TestPlansComeToRestWithMixedRevisions(t *testing.T) {
+	for seed := range testseed.Each(t, 0, tier.Size(5, 20, 200)) {
+		random := rand.New(rand.NewPCG(seed, 6))
+		s := newRoleSim(3 + 2*random.IntN(2))
+		places := 1 + random.IntN(3)
+		for _, revision := range []string{"a", "b", "c"}[:2+random.IntN(2)] {
+			for i := range 1 + random.IntN(8) {
+				n := s.join(fmt.Sprint(revision, i))
+				n.revision = revision
+				n.zone, n.machine = strconv.Itoa(random.IntN(places)), strconv.Itoa(random.IntN(places))
+				n.anchor, n.spot = random.IntN(20) == 0, places > 1 && random.IntN(4) == 0
+			}
+			s.run(time.Duration(random.IntN(40)) * time.Second)
+		}
+		s.run(3 * time.Minute)
+
+		settled := s.log.Len()
+		s.run(30 * time.Second)
+		if view := s.view(); s.log.Len() > settled || view.scoreOf(view.filter(voter, nil)).excess > 0 {
+			t.Fatalf("seed %d: the roles keep changing, or a minority has the quorum: %s\n%s", seed, s.roles(), s.log.String())
+		}
+	}
+}
