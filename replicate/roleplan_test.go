@@ -441,7 +441,7 @@ func TestNumberedVersionIsNewerThanCommit(t *testing.T) {
 
 // Whatever the revisions, a cluster in which nothing happens soon needs no more changes.
 func TestPlansComeToRestWithMixedRevisions(t *testing.T) {
-	for seed := range testseed.Each(t, 0, tier.Size(5, 20, 200)) {
+	for seed := range testseed.Each(t, 0, tier.Size(5, 60, 200)) {
 		random := rand.New(rand.NewPCG(seed, 6))
 		s := newRoleSim(3 + 2*random.IntN(2))
 		places := 1 + random.IntN(3)
