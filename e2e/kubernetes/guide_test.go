@@ -14,12 +14,12 @@ import (
 
 var codeBlock = regexp.MustCompile("(?s)```\\w+\n(.*?) *```")
 
-// guideBlocks returns the code under a heading of the guide, with the application's variable and namespace.
-func (a *app) guideBlocks(heading string) []string {
-	return a.pageBlocks("guides/kubernetes.md", heading)
+// toolBlocks returns the code under a heading of the guide for Kustomize, Helm and Argo CD.
+func (a *app) toolBlocks(heading string) []string {
+	return a.pageBlocks("guides/kubernetes-tools.md", heading)
 }
 
-// pageBlocks is like guideBlocks, for any page of the manual.
+// pageBlocks returns the code under a heading of a page of the manual, with the application's variable and namespace.
 func (a *app) pageBlocks(page, heading string) (blocks []string) {
 	guide, err := os.ReadFile("../../docs/" + page)
 	check(a.t, err)
@@ -46,7 +46,7 @@ func (a *app) guideFiles() map[string]string {
 	files := map[string]string{
 		"base/kustomization.yaml":             "resources: [config.yaml, orders.yaml]",
 		"base/values.yaml":                    "{}",
-		"overlays/staging/kustomization.yaml": a.guideBlocks("With Argo CD")[1] + "namePrefix: staging-\n",
+		"overlays/staging/kustomization.yaml": a.toolBlocks("With Argo CD")[1] + "namePrefix: staging-\n",
 	}
 	for _, dir := range []string{"my-chart", "base/charts/my-chart"} {
 		files[dir+"/Chart.yaml"] = "{apiVersion: v2, name: my-chart, version: 1.0.0}"
@@ -107,16 +107,16 @@ func TestEachPathOfTheGuide(t *testing.T) {
 			a := newApp(t)
 			a.name = "orders"
 			files := a.guideFiles()
-			steps := a.guideBlocks(recommended)
+			steps := a.pageBlocks("guides/kubernetes.md", recommended)
 			createToken, addSidecar, checkResult := steps[1], steps[2], steps[3]
 			if heading != recommended {
-				addSidecar = strings.Join(a.guideBlocks(heading), "")
+				addSidecar = strings.Join(a.toolBlocks(heading), "")
 			}
 			adjustments := []string{"deploy/orders", "deploy/" + path.name}
 			switch heading {
 			case "With Argo CD":
-				files["base/kustomization.yaml"] = a.guideBlocks(heading)[0]
-				addSidecar = strings.Join(a.guideBlocks("With Kustomize"), "")
+				files["base/kustomization.yaml"] = a.toolBlocks(heading)[0]
+				addSidecar = strings.Join(a.toolBlocks("With Kustomize"), "")
 				adjustments = append(adjustments, "kustomize build", "kustomize build --enable-helm")
 			case "Installing with Helm":
 				createToken = ""

@@ -1,5 +1,5 @@
 # A Helm 4 post-renderer that adds the sidecar to a chart's workloads. offset-sidecar must be in PATH.
-# See docs/guides/kubernetes.md#as-a-helm-post-renderer.
+# See docs/guides/kubernetes-tools.md#as-a-helm-post-renderer.
 apiVersion: v1
 type: postrenderer/v1
 name: offset-sidecar
