@@ -17,6 +17,12 @@ def process(partition, offset, value):
     return {b"hang": 3600, b"slow": 1, b"instant": 0}.get(value, RECORD_TIME)
 
 
+def sleep(seconds):
+    """Unlike time.sleep(0), which can take a millisecond on a busy machine, this keeps the processor."""
+    if seconds:
+        time.sleep(seconds)
+
+
 def librdkafka(bootstrap, topic, group, mode, auto):
     from confluent_kafka import Consumer, KafkaException, TopicPartition
     from librdkafka import member
@@ -33,7 +39,7 @@ def librdkafka(bootstrap, topic, group, mode, auto):
     while True:
         records = [r for r in consumer.consume(1 if auto else BATCH_SIZE, 0.2) if not r.error()]
         for r in records:
-            time.sleep(process(r.partition(), r.offset(), r.value()))
+            sleep(process(r.partition(), r.offset(), r.value()))
         if any(r.value() == b"close" for r in records):
             consumer.close()
             sys.exit(1)
@@ -60,7 +66,7 @@ def kafka_python(bootstrap, topic, group, _, auto):
     while True:
         records = sum(consumer.poll(timeout_ms=1000, max_records=BATCH_SIZE).values(), [])
         for r in records:
-            time.sleep(process(r.partition, r.offset, r.value))
+            sleep(process(r.partition, r.offset, r.value))
         if auto:
             continue
         time.sleep(BATCH_TIME)  # also after an empty poll, which makes kafka-python discard an assignment
