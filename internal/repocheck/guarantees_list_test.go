@@ -76,6 +76,16 @@ var guaranteeTests = map[string][]string{
 		"TestPauseSkipsNoRecordAfterEveryDiskIsLost",
 		"TestPauseSkipsNothingInQuietPartition",
 	},
+	"A rate limit skips no record, and survives failovers, restarts and rollouts.": {
+		"TestRateLimitHoldsAndSkipsNoRecord",
+		"TestRateLimitSurvivesFailoversRestartsAndRollouts",
+		"TestLimitedIncidents",
+	},
+	"A release's range has every record that only it has processed.": {
+		"TestCanaryIsRepairedExactly",
+		"TestReleases",
+		"TestBadCanaryIsRepairedExactly",
+	},
 	"A rollout or failover keeps the commit history.": {
 		"TestHistoryIsTheSameAfterFailoversAndRollouts",
 		"TestClusterAges",
