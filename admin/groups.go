@@ -118,15 +118,7 @@ func WriteVerdict(w io.Writer, r *report.Report) {
 
 // stepLines returns the numbered steps for a report's verdict. A command has a line of its own, so that it can be copied.
 func stepLines(r *report.Report) (lines []string) {
-	steps := r.Steps
-	if steps == nil {
-		// A sidecar of 0.8.0 sends only text.
-		for _, text := range r.NextSteps {
-			steps = append(steps, &report.Step{Text: text})
-		}
-	}
-
-	for i, step := range steps {
+	for i, step := range r.Steps {
 		if step.Command == nil {
 			lines = append(lines, fmt.Sprintf("%d. %s", i+1, step.Text))
 			continue

@@ -208,6 +208,7 @@ func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
 	}
 	f := report.Refusal{Rejection: group.Rejection{Client: "app", Host: "10.0.0.1", Why: "session.timeout.ms is 1s"}, Count: 7}
 	all.Groups = append(all.Groups, report.GroupSummary{Summary: group.Summary{Group: "f", State: report.DeadState}, Home: "here", Refused: &f})
+	all.SetStatuses()
 	var out strings.Builder
 	if err := admin.WriteGroups(&out, all); err != nil {
 		t.Fatal(err)
@@ -228,6 +229,7 @@ func TestCSVOmitsGroupsThatDoNotExist(t *testing.T) {
 		{Summary: group.Summary{Group: "missing", State: report.DeadState}, Home: "here", Refused: refusal},
 		{Summary: group.Summary{Group: "real", State: "Empty"}, Home: "here", Refused: refusal},
 	}}
+	all.SetStatuses()
 	var out strings.Builder
 	w := csv.NewWriter(&out)
 	admin.WriteGroupsCSV(w, all)
@@ -252,6 +254,7 @@ func TestGroupListNamesUnmirroredGroups(t *testing.T) {
 		{Summary: group.Summary{Group: "orders"}, Status: "idle", Unmirrored: "no ACL"},
 		{Summary: group.Summary{Group: "stuck"}, Status: "stalled", Unmirrored: "no ACL"},
 	}}
+	all.SetStatuses()
 	var text strings.Builder
 	if err := admin.WriteGroups(&text, all); err != nil {
 		t.Fatal(err)

@@ -60,11 +60,10 @@ func WriteGroupsCSV(w *csv.Writer, all *report.List) {
 	}
 }
 
-// rowsOf returns a list's groups, each with the status that it shows.
+// rowsOf returns a list's groups.
 func rowsOf(all *report.List, isAtBroker bool) []row {
 	rows := make([]row, len(all.Groups))
 	for i, g := range all.Groups {
-		g.SetStatus()
 		rows[i] = row{GroupSummary: &g, isAtBroker: isAtBroker, isWatched: all.Observation != nil}
 	}
 	return rows

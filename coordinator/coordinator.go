@@ -73,8 +73,6 @@ type Config struct {
 	// ElectionTimeout is at most raft's. A read barrier covers heartbeats for this long after it started. If
 	// it is 0, every heartbeat needs a new barrier.
 	ElectionTimeout time.Duration
-	// AllowsLargeSeeks reports whether every sidecar that can become active can read a compressed seek. It may be nil.
-	AllowsLargeSeeks func() bool
 	// AllowsLimits reports whether every sidecar enforces rate limits. It may be nil.
 	AllowsLimits func() bool
 	// AddPods names the members' pods in the response to a seek or pause, outside the event loop. It may be nil.

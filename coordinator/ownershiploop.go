@@ -54,17 +54,16 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 		StalledMembers:        c.stalledMembers,
 	}
 	c.router = router.New(router.Config{
-		Loop:             routerLoop{c},
-		Sessions:         c.sessions,
-		Ownership:        c.ownershipConfig,
-		Mirror:           c.mirror,
-		Upstream:         upstream,
-		Logger:           c.logger,
-		Metrics:          c.metrics,
-		Tracer:           c.config.Tracer,
-		AllowsLargeSeeks: c.config.AllowsLargeSeeks,
-		AllowsLimits:     c.config.AllowsLimits,
-		AddPods:          c.config.AddPods,
+		Loop:         routerLoop{c},
+		Sessions:     c.sessions,
+		Ownership:    c.ownershipConfig,
+		Mirror:       c.mirror,
+		Upstream:     upstream,
+		Logger:       c.logger,
+		Metrics:      c.metrics,
+		Tracer:       c.config.Tracer,
+		AllowsLimits: c.config.AllowsLimits,
+		AddPods:      c.config.AddPods,
 	})
 	c.resetState()
 	return c.mirror

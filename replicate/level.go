@@ -9,8 +9,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
-// Level returns the lowest ClusterConfig.Level among the sidecars that could become active: running sidecars that may
-// hold a replica, and replicas that are down. A standalone node returns math.MaxInt.
+// Level returns the lowest ClusterConfig.Level among the running sidecars, and the replicas that are down.
+// A standalone node returns math.MaxInt.
 func (n *Node) Level() int {
 	m := n.membership
 	if m == nil {
@@ -21,20 +21,6 @@ func (n *Node) Level() int {
 	m.mu.Unlock()
 	_, _, pushed, _ := m.status.configuration()
 	return lowestLevel(m.gossip.Members(), servers, pushed)
-}
-
-// LevelOfAll is like Level, but includes the running sidecars that never hold a replica.
-func (n *Node) LevelOfAll() int {
-	level := n.Level()
-	if n.membership == nil {
-		return level
-	}
-	for _, g := range n.membership.gossip.Members() {
-		if g.Alive() {
-			level = min(level, levelOf(g))
-		}
-	}
-	return level
 }
 
 // levelOf returns a member's level, which is 0 for versions without the tag.
@@ -54,9 +40,7 @@ func lowestLevel(members []gossip.Member, servers []raft.Server, pushed []string
 
 	level := math.MaxInt
 	for _, g := range members {
-		isClient := g.Tags[gossip.TagRequestedRole] == RoleClient
-		canBecomeActive := !isClient && (g.Alive() || hasReplica(g.ID))
-		if canBecomeActive {
+		if g.Alive() || hasReplica(g.ID) {
 			level = min(level, levelOf(g))
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
-func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
+func TestLevelIsMinimumOfRunningNodesAndReplicas(t *testing.T) {
 	for _, c := range []struct {
 		what        string
 		level, role string
@@ -23,7 +23,7 @@ func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
 		{"an older one", "1", "", gossip.Alive, "raft", 1},
 		{"one from before levels", "", "", gossip.Alive, "raft", 0},
 		{"one that may get a copy", "1", "", gossip.Alive, "", 1},
-		{"a client", "1", RoleClient, gossip.Alive, "", 2},
+		{"a client", "1", RoleClient, gossip.Alive, "", 1},
 		{"one that is away with its copy", "1", "", gossip.Failed, "raft", 1},
 		{"as a forwarder is told", "1", "", gossip.Failed, "status", 1},
 		{"one that is away without", "1", "", gossip.Failed, "", 2},
@@ -52,16 +52,16 @@ func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
 func TestTheLevelRisesWhenTheLastOlderSidecarHasLeft(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
-		f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.Level = min(i, 1) })
+		f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.Level = 3 + min(i, 1) })
 		all := func(level int) func() bool {
 			return func() bool {
 				return !slices.ContainsFunc(f.all, func(s *sidecar) bool { return !s.ended() && s.n.Level() != level })
 			}
 		}
 		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-		wait.For(t, "level 0", all(0))
-		f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.Level = 1 })
+		wait.For(t, "level 3", all(3))
+		f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.Level = 4 })
 		f.stopped(f.all[0], true)
-		wait.For(t, "level 1", all(1))
+		wait.For(t, "level 4", all(4))
 	})
 }

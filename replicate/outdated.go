@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strconv"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
@@ -19,9 +18,8 @@ import (
 // exists, and neither bootstraps or recovers a second one.
 
 const (
-	oldestPeerVersion = "0.8.0"
-	// maxOutdatedLevel is the highest feature level of an outdated sidecar.
-	maxOutdatedLevel = 2
+	oldestPeerVersion = "0.9.0"
+	oldestPeerLevel   = 3
 
 	upgradeStep = "upgrade all sidecars to " + oldestPeerVersion + " first, " +
 		"or stop them all and start the new version on the same data directories"
@@ -30,12 +28,10 @@ const (
 // ErrOutdatedCluster stops a Node whose cluster it cannot be part of. The process should exit.
 var ErrOutdatedCluster = errors.New("this version cannot join sidecars older than " + oldestPeerVersion)
 
-// isOutdated reports whether a member runs a version from before oldestPeerVersion. A build can be given any name, so
-// the name counts only if the level is low enough to be outdated.
+// isOutdated reports whether a member runs an older version than this one, from before oldestPeerVersion. It goes by the
+// level, because a build can be given any name.
 func (m *membership) isOutdated(other gossip.Member) bool {
-	level, _ := strconv.Atoi(other.Tags[gossip.TagLevel]) // 0 without the tag
-	version := other.Tags[gossip.TagVersion]
-	return level <= maxOutdatedLevel && version != m.config.Version && compareVersions(version, oldestPeerVersion) < 0
+	return levelOf(other) < min(oldestPeerLevel, m.config.Level)
 }
 
 // supportedMembers returns the members that are not outdated.

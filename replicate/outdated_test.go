@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -23,11 +24,10 @@ func running(version string, level int) func(int, *Config) {
 }
 
 func TestOnlyVersionsBeforeTheOldestPeerAreOutdated(t *testing.T) {
-	m := &membership{config: ClusterConfig{Version: "0.9.0"}}
+	m := &membership{config: ClusterConfig{Version: "0.10.0", Level: 4}}
 	for tags, want := range map[[2]string]bool{
 		{"devel", ""}: true, {"440e1a71", "2"}: true, {"0.7.0", "2"}: true, {"v0.7.1", "2"}: true,
-		{"0.8.0", "2"}: false, {"v0.8.0", "2"}: false, {"0.8.0-patched", "2"}: false, {"0.10.0", "3"}: false,
-		{"nightly", "3"}: false,
+		{"0.8.0", "2"}: true, {"0.9.0", "3"}: false, {"nightly", "3"}: false, {"0.11.0", "5"}: false,
 	} {
 		member := gossip.Member{Tags: map[string]string{gossip.TagVersion: tags[0], gossip.TagLevel: tags[1]}}
 		if got := m.isOutdated(member); got != want {
@@ -39,11 +39,11 @@ func TestOnlyVersionsBeforeTheOldestPeerAreOutdated(t *testing.T) {
 func TestNodeStopsInsteadOfJoiningAnOutdatedCluster(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
-		f := newFleet(t, 1, running("0.7.0", 2))
+		f := newFleet(t, 1, running("0.8.0", 2))
 		f.put("a", "1")
 
 		newcomer := f.add(t.TempDir(), func(i int, c *Config) {
-			running("0.9.0", 3)(i, c)
+			running("0.10.0", 4)(i, c)
 			c.Cluster.BootstrapExpect = 1
 		})
 		wait.For(t, "the newcomer stops", newcomer.ended)
@@ -60,10 +60,10 @@ func TestNodeStopsInsteadOfJoiningAnOutdatedCluster(t *testing.T) {
 func TestOutdatedNodeGetsNoRoleAndNoService(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
-		f := newFleet(t, 2, running("0.9.0", 3))
+		f := newFleet(t, 2, running("0.10.0", 4))
 		f.put("a", "1")
 		stray := f.add(t.TempDir(), func(i int, c *Config) {
-			running("0.7.0", 2)(i, c)
+			running("0.8.0", 2)(i, c)
 			c.Cluster.BootstrapExpect = 1
 		})
 
@@ -89,10 +89,10 @@ func TestOutdatedNodeGetsNoRoleAndNoService(t *testing.T) {
 // A sidecar that joins through a third one can reach the active sidecar before gossip has told that about it.
 func TestForwardingEndsOnceGossipShowsThatTheNodeIsOutdated(t *testing.T) {
 	t.Parallel()
-	for version, want := range map[string]error{"0.7.0": io.EOF, "0.8.0": os.ErrDeadlineExceeded} {
-		memnet.Run(t, version, func(t *testing.T) {
+	for level, want := range map[int]error{2: io.EOF, 3: os.ErrDeadlineExceeded} {
+		memnet.Run(t, fmt.Sprint("level ", level), func(t *testing.T) {
 			f := newFleet(t, 2, func(i int, c *Config) {
-				running("0.9.0", 3)(i, c)
+				running("0.10.0", 4)(i, c)
 				c.Cluster.Forwarded = func(conn net.Conn, _ string) { _, _ = io.Copy(io.Discard, conn) }
 			})
 			active := f.active().n
@@ -119,7 +119,7 @@ func TestForwardingEndsOnceGossipShowsThatTheNodeIsOutdated(t *testing.T) {
 			}
 			defer conn.Close()
 
-			f.add(dir, running(version, 2))
+			f.add(dir, running("any", level))
 			wait.For(t, "gossip has the node", func() bool { return active.membership.alive(identity.Node) })
 			_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 			if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, want) {

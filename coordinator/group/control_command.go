@@ -107,8 +107,6 @@ type Command struct {
 	HasUpstreamOffsets bool `json:"-"`
 	// MayOverwrite is set by the sender if a pause or resume is safe where pauses overwrite each other, as in 0.9.0.
 	MayOverwrite bool `json:"-"`
-	// NeedsPlainRecord is set by the sidecar while one that could take over cannot read a compressed record.
-	NeedsPlainRecord bool `json:"-"`
 }
 
 // OnlyLifts reports whether the command only ends a pause or a limit, which nothing may prevent.
@@ -231,20 +229,15 @@ func (c *control) planSeek(s *State, cmd *Command, topics Topics) (Control, *Pro
 	if len(encodeJSON(planned.Seeks)) > maxPlainSeekBytes {
 		planned.Seeks = slices.DeleteFunc(planned.Seeks, func(seek Seek) bool { return !seek.isNeeded() })
 	}
-	return planned, checkSize(planned.Seeks, cmd)
+	return planned, checkSize(planned.Seeks)
 }
 
 // checkSize returns why the seeks may not fit into the control record until they have ended, or nil.
-func checkSize(seeks []Seek, cmd *Command) *Problem {
+func checkSize(seeks []Seek) *Problem {
 	plain := encodeJSON(seeks)
 	switch {
 	case len(plain) <= maxPlainSeekBytes:
 		return nil
-	case cmd.NeedsPlainRecord:
-		return &Problem{
-			Cause: fmt.Sprintf("some sidecars run 0.8.0, and would lose a seek of %d partitions in a failover", len(seeks)),
-			Hint:  "finish the upgrade first ('offset-sidecar members' lists the versions), or seek one topic at a time",
-		}
 	case len(plain) > maxSeekBytes || len(deflate(plain))+seekGrowth*len(seeks) > maxDeflatedSeekBytes:
 		return &Problem{
 			Cause: fmt.Sprintf("%d partitions would be following a seek at once, which is too many", len(seeks)),

@@ -11,7 +11,7 @@ import (
 // A version starts the values of the control and events records.
 const (
 	plainJSON    int16 = 1
-	deflatedJSON int16 = 2 // unknown to 0.8.0
+	deflatedJSON int16 = 2
 )
 
 // maxPlainBytes leaves space in a record for its key.

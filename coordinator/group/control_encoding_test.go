@@ -30,7 +30,7 @@ func TestLargeSeekFitsItsRecordUntilItsEnd(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, size := range []struct{ topics, partitions int }{{1, 15_000}, {1400, 10}, {8000, 1}} {
 		seeks := randomSeeks(random, size.topics, size.partitions)
-		if problem := checkSize(seeks, &Command{}); problem != nil {
+		if problem := checkSize(seeks); problem != nil {
 			t.Fatalf("%+v: %v", size, problem)
 		}
 
@@ -52,21 +52,11 @@ func TestLargeSeekFitsItsRecordUntilItsEnd(t *testing.T) {
 	}
 }
 
-func TestSeekIsRefusedUnlessEverySidecarCanKeepIt(t *testing.T) {
+func TestSeekIsRefusedUnlessItsRecordFits(t *testing.T) {
 	seeks := randomSeeks(rand.New(rand.NewPCG(1, 2)), 20, 1000)
-	for _, c := range []struct {
-		partitions int
-		has080     bool
-		want       string
-	}{
-		{2000, true, "<nil>"},
-		{3000, true, "finish the upgrade"},
-		{3000, false, "<nil>"},
-		{20_000, false, "too many"},
-	} {
-		problem := checkSize(seeks[:c.partitions], &Command{NeedsPlainRecord: c.has080})
-		if got := fmt.Sprint(problem); !strings.Contains(got, c.want) {
-			t.Errorf("%+v: got %s", c, got)
+	for partitions, want := range map[int]string{2000: "<nil>", 3000: "<nil>", 20_000: "too many"} {
+		if got := fmt.Sprint(checkSize(seeks[:partitions])); !strings.Contains(got, want) {
+			t.Errorf("%d partitions: got %s, want %s", partitions, got, want)
 		}
 	}
 }

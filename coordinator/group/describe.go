@@ -69,12 +69,8 @@ type Description struct {
 
 	PauseCopy  *PauseCopy  `json:"pause_copy,omitempty"`  // only in the response to a command
 	OffsetCopy *OffsetCopy `json:"offset_copy,omitempty"` // only in the response to a command
-	// These are always true. The commands of 0.8.0 refuse or warn without them, and older sidecars lack KnowsFrameworks.
-	AppliesRemoval  bool `json:"applies_removal,omitempty"`  // only in the response to a command
-	AppliesStarts   bool `json:"applies_starts,omitempty"`   // only in the response to a command
-	AwaitsOffsets   bool `json:"keeps_holds,omitempty"`      // only in the response to a command
-	RecordsAuthor   bool `json:"records_author,omitempty"`   // only in the response to a command
-	KnowsFrameworks bool `json:"knows_frameworks,omitempty"` // only in the response to a command
+	// Only in the response to a command. It is always true, and tells the commands that this is no sidecar before 0.8.0.
+	KnowsFrameworks bool `json:"knows_frameworks,omitempty"`
 	// Only in the response to a command. It is always true, but 0.9.0 lacks it.
 	KeepsPausesApart bool `json:"keeps_pauses_apart,omitempty"`
 	// Only in the response to a command. It is always true, but 0.9.0 lacks it.

@@ -23,8 +23,6 @@ type CommitHistory struct {
 	Upstream bool `json:"offsets_upstream,omitempty"`
 	// Transactional is set if that is only because of its transactions, whose outcomes the sidecars copy.
 	Transactional bool `json:"transactional,omitempty"`
-	// MarksImports is always true in the sidecars' history: a commit that was found upstream is marked as imported.
-	MarksImports bool `json:"marks_imports,omitempty"`
 
 	// Earlier has each partition's last commit before the selected period, if that is known.
 	Earlier map[group.Partition]group.Commit `json:"-"`
@@ -37,7 +35,7 @@ type Log interface {
 
 // ReadCommitHistory reads a group's commits from the replicated log. It is safe to call from any goroutine.
 func ReadCommitHistory(log Log, id string) (*CommitHistory, error) {
-	h := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}, MarksImports: true}
+	h := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}}
 	jumps := group.NewJumps(id)
 	isDeleted := map[group.Partition]bool{}
 	fit := func() {

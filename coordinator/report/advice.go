@@ -22,7 +22,7 @@ func (s *Step) with(command phrase.Command) {
 	s.Line = command.String()
 }
 
-// String returns the step as one line. Commands and dashboards of 0.8.0 expect a command to be at its end.
+// String returns the step as one line. A command is at its end.
 func (s *Step) String() string {
 	switch {
 	case s.Command == nil:

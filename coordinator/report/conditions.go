@@ -36,8 +36,7 @@ func (all *List) SetStatuses() {
 	}
 }
 
-// SetStatus raises the group's status to what its other fields show. A list from a sidecar of 0.8.0 needs that too,
-// because it has only the progress, as its status.
+// SetStatus raises the group's status to what its other fields show.
 func (e *GroupSummary) SetStatus() {
 	before := health.StatusOf(e.Status)
 	if before.IsProgress() {

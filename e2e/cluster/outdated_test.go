@@ -13,12 +13,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 )
 
-const upgradeStep = "upgrade all sidecars to 0.8.0 first"
+const upgradeStep = "upgrade all sidecars to 0.9.0 first"
 
 // forOutdatedReleases runs a test with the first release, and the last that cannot share a cluster with this version.
 func forOutdatedReleases(t *testing.T, test func(p *pods, outdated func(*exec.Cmd))) {
 	t.Parallel()
-	for _, version := range []string{firstRelease, "0.7.0"} {
+	for _, version := range []string{firstRelease, "0.8.0"} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
 			binary := rig.BuildVersion(t, version)
@@ -43,7 +43,7 @@ func (p *pods) checkCreatedNoCluster(s *lab.Sidecar) {
 	}
 }
 
-// A rollout that leaves out 0.8.0 stalls at its first pod, whether or not that keeps its disk.
+// A rollout that leaves out 0.9.0 stalls at its first pod, whether or not that keeps its disk.
 func TestSidecarExitsInsteadOfJoiningOutdatedOnes(t *testing.T) {
 	forOutdatedReleases(t, func(p *pods, outdated func(*exec.Cmd)) {
 		for _, s := range p.Sidecars {

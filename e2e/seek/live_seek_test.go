@@ -218,36 +218,6 @@ func TestLiveSeekIsSeenInAFetchSession(t *testing.T) {
 	g.WaitStart(t, group.AtTarget)
 }
 
-// A sidecar of 0.8.0 reports no Fetch requests. Its member's long rewind is confirmed by a commit, and a short one is
-// not called followed. The commit that could be stale is never stored.
-func TestLiveSeekBesideMembersOfTheLastRelease(t *testing.T) {
-	t.Parallel()
-	k := rig.SharedLiveKafka(t)
-	c := rig.OlderCluster(t, k, "0.8.0")
-	older := rig.RunningExcept(c, rig.ActiveSidecar(t, c))[0]
-	for _, s := range rig.RunningExcept(c, older) {
-		rig.Upgrade(t, c, s)
-	}
-	for rig.ActiveSidecar(t, c) == older {
-		rig.RestartWith(t, c, older, older.Command)
-	}
-
-	g := rig.NewLiveGroup(t, k, older.Addr(), "live-mixed")
-	members := g.Start(t, rig.AllWorkers()["franz-go-cooperative-batch"])
-	g.Append(t, 1, 200, "record")
-	g.WaitCommitted(t)
-	g.SeekBack(t, 1, nil)
-	g.WaitCommitted(t)
-
-	g.Feeding.Lock()
-	ends, began := g.WaitCommitted(t), time.Now()
-	g.Refused(t, "may need an upgrade", "seek", append(g.SeekFlags(2, -1), "--wait=80s")...)
-	g.Monitors[0].WaitWithin(t, 2, began, ends[2]-1, ends[2]-1)
-	g.Feeding.Unlock()
-	g.WaitCommitted(t)
-	g.Finish(t, members...)
-}
-
 // A hung application's client may rejoin, fetch the new offset and commit in the background. None of that is following.
 func TestLiveSeekDoesNotCallHungConsumerFollowed(t *testing.T) {
 	t.Parallel()

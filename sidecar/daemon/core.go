@@ -86,7 +86,6 @@ func (s *Sidecar) openCore(cluster *replicate.ClusterConfig) (c *core, err error
 	config := s.config.Coordinator
 	config.ElectionTimeout = s.config.Replicate.RaftTimeout / 2
 	config.Tracer = s.tracer
-	config.AllowsLargeSeeks = s.allowsLargeSeeks
 	config.AllowsLimits = s.allowsLimits
 	config.AddPods = s.addPods
 	config.Memory = s.config.Memory

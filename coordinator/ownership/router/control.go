@@ -98,7 +98,6 @@ func (rt *Router) runCommand(now time.Time, by *group.Client, req *kmsg.Incremen
 		return errDiskFull
 	}
 
-	cmd.NeedsPlainRecord = rt.allowsLargeSeeks != nil && !rt.allowsLargeSeeks()
 	cmd.HasUpstreamOffsets = rt.loop.Machine().Owner(id).Transactional()
 	var err error
 	rt.loop.Edit(now, func(editor group.Editor) { err = editor.Run(id, cmd, rt.config.Topics, req.ValidateOnly) })
@@ -137,10 +136,6 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	planned *group.Command) {
 	id := described.Group
 	result := &reply.Response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
-	described.AppliesRemoval = true
-	described.AppliesStarts = true
-	described.AwaitsOffsets = true
-	described.RecordsAuthor = true
 	described.KnowsFrameworks = true
 	described.KeepsPausesApart = true
 	described.KnowsLimits = true

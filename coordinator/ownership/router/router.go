@@ -64,26 +64,24 @@ type Config struct {
 	Logger    *slog.Logger
 	Metrics   *tracing.Metrics
 	Tracer    *tracing.Tracer
-	// AllowsLargeSeeks, AllowsLimits and AddPods are those of coordinator.Config.
-	AllowsLargeSeeks func() bool
-	AllowsLimits     func() bool
-	AddPods          func(*group.Description)
+	// AllowsLimits and AddPods are those of coordinator.Config.
+	AllowsLimits func() bool
+	AddPods      func(*group.Description)
 }
 
 // Router serves the requests that involve the upstream coordinator.
 type Router struct {
-	loop             Loop
-	sessions         *queue.Sessions
-	config           ownership.Config
-	mirror           *mirror.Mirror
-	upstream         api.Upstream
-	logger           *slog.Logger
-	metrics          *tracing.Metrics
-	tracer           *tracing.Tracer
-	allowsLargeSeeks func() bool
-	allowsLimits     func() bool
-	addPods          func(*group.Description)
-	routing          ownership.Request // reused, so that routing a request does not allocate
+	loop         Loop
+	sessions     *queue.Sessions
+	config       ownership.Config
+	mirror       *mirror.Mirror
+	upstream     api.Upstream
+	logger       *slog.Logger
+	metrics      *tracing.Metrics
+	tracer       *tracing.Tracer
+	allowsLimits func() bool
+	addPods      func(*group.Description)
+	routing      ownership.Request // reused, so that routing a request does not allocate
 
 	activation
 }
@@ -106,17 +104,16 @@ type activation struct {
 // New returns a Router.
 func New(c Config) *Router {
 	return &Router{
-		loop:             c.Loop,
-		sessions:         c.Sessions,
-		config:           c.Ownership,
-		mirror:           c.Mirror,
-		upstream:         c.Upstream,
-		logger:           c.Logger,
-		metrics:          c.Metrics,
-		tracer:           c.Tracer,
-		allowsLargeSeeks: c.AllowsLargeSeeks,
-		allowsLimits:     c.AllowsLimits,
-		addPods:          c.AddPods,
+		loop:         c.Loop,
+		sessions:     c.Sessions,
+		config:       c.Ownership,
+		mirror:       c.Mirror,
+		upstream:     c.Upstream,
+		logger:       c.Logger,
+		metrics:      c.Metrics,
+		tracer:       c.Tracer,
+		allowsLimits: c.AllowsLimits,
+		addPods:      c.AddPods,
 	}
 }
 

@@ -35,7 +35,6 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 	partFlags := []cli.Flag{
 		&cli.IntFlag{Name: "parts", Value: 1, Usage: "split the range file into `N` parts"},
 		&cli.IntFlag{Name: "index", Usage: "the part's number `I`, from 0"},
-		&cli.BoolFlag{Name: "slice-partitions", Hidden: true}, // it has no effect, but the Jobs of 0.8.0 pass it
 		&cli.BoolFlag{
 			Name:  "watch-pod",
 			Usage: "without COMMAND, the application is all other visible processes, as in a pod with shareProcessNamespace",

@@ -23,7 +23,6 @@ func checkFlag(whose string) []cli.Flag {
 
 // assessList finds the groups of a list that are in trouble. hasAll means that none has failed to be read.
 func assessList(all *report.List, hasAll bool) remote.Assessment {
-	all.SetStatuses()
 
 	var troubles []string
 	isComplete := hasAll && all.More == 0
@@ -40,7 +39,6 @@ func assessList(all *report.List, hasAll bool) remote.Assessment {
 
 // assessGroup is like assessList for a report. That can also show a problem which the status does not reflect yet.
 func assessGroup(r *report.Report) remote.Assessment {
-	r.SetStatus()
 	status := health.StatusOf(r.Status)
 
 	var troubles []string

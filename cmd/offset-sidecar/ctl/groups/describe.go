@@ -24,10 +24,7 @@ func groupsDescribe(c *subcommand.Invocation) error {
 	}
 
 	var r report.Report
-	table := func(w io.Writer) error {
-		r.SetStatus()
-		return admin.WriteGroup(w, &r)
-	}
+	table := func(w io.Writer) error { return admin.WriteGroup(w, &r) }
 	rows := func(w *csv.Writer) { writeOffsetsCSV(w, &r) }
 
 	err := remote.Show(c, reportFetcher(c, api.GroupView, describeFromBroker), &r, table, rows)

@@ -92,7 +92,7 @@ func (s *liveSeek) whyPending(p *partitionSeek) string {
 		return p.ignoredFailure()
 	case p.verdict == group.MayBeStale:
 		return p.ownerName() + " has committed its old position, and no sidecar has seen it ask for the new offset; " +
-			"check its output. Its sidecar may have restarted, or may need an upgrade. The seek continues"
+			"check its output. Its sidecar may have restarted. The seek continues"
 	case p.verdict == group.WaitsThere || p.verdict == group.MayWaitThere:
 		return p.ownerName() + " has fetched the offset but not committed from there; " +
 			"restart it if it is blocked. It may also commit rarely"

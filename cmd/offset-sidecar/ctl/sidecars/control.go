@@ -25,7 +25,7 @@ import (
 const maxCommandBytes = wire.MaxCommand - 1024
 
 // ErrOutdated is the Code of the [Refusal] to command a sidecar that would treat members differently than a plan says.
-var ErrOutdated = errors.New("the active sidecar is older than 0.8.0; upgrade all sidecars to 0.8.0 first, " +
+var ErrOutdated = errors.New("the active sidecar is too old for this command; upgrade all sidecars first, " +
 	"or use that sidecar's own binary")
 
 // Refusal is a decision that a retry does not change. Its Code is a Kafka error code, or [ErrOutdated].
