@@ -8,6 +8,10 @@ const climbInterval = 10 * time.Second
 // climb follows one key's dated records while their position rises. The records in the middle of such a run, within one
 // climbInterval, are kept only by the finest retention level. If they alone exceed historyBytes, a pass cannot choose
 // that level, and so a flush need not write them. At thousands of offsets a second, that is most of the store's work.
+//
+// A flush leaves such a record out only if its successor is in the same transaction, and if two successive transactions
+// have more of them from the last historyAge than historyBytes. A rewind, a repeat, a deletion or the end of a gap is
+// always written.
 type climb struct {
 	isDated             bool
 	rises               int // successive rises in the interval of timestamp, up to this record

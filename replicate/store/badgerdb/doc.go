@@ -51,6 +51,12 @@
 // that. [Compactors] calls the two private methods with which badger itself stops and starts them. If they are renamed,
 // the program does not link.
 //
+// They stop once the tables have not changed for 10 s and no level has work, with at most four tables in level 0; writes
+// stall at eight. The first write after a new table starts them again, as does the store's maintenance loop.
+//
+// The public API cannot do this. With NumCompactors at 0, Open and Close can wait forever for room in level 0. Reopening
+// the database waits for every reader, and DB.Flatten need not return while writes continue.
+//
 // Tests: TestStoppedCompactorsStartBeforeWritesStall, TestIdleStoreStopsCompactorsUntilItHasANewTable (store). The crash
 // and full-disk tests (store) stop them whenever that is allowed.
 //
