@@ -17,7 +17,6 @@ type Queue struct {
 type waiter struct {
 	session  *waitingSession
 	deadline time.Time
-	key      string // set by Park
 }
 
 // countDue returns how many of the waiters, which are sorted by deadline, are due at the given time.
@@ -66,8 +65,8 @@ func (s *Sessions) Deadline() (next time.Time) {
 	if len(s.woken) > 0 {
 		return s.wokenAt
 	}
-	if len(s.parked) > 0 {
-		next = s.parked[0].deadline
+	if first, exists := s.parked.byDeadline.Min(); exists {
+		next = first.deadline
 	}
 	for _, q := range s.queues {
 		if len(q.waiting) > 0 && (next.IsZero() || q.waiting[0].deadline.Before(next)) {

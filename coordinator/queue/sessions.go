@@ -17,8 +17,8 @@ type Sessions struct {
 	queues    []*Queue
 	current   *Request // see OnBehalfOf
 
-	parked  []waiter // sorted by deadline
-	woken   []waiter // parked sessions that the next Expire resumes
+	parked  parking
+	woken   []*waitingSession // parked sessions that the next Expire resumes
 	wokenAt time.Time
 
 	ctx    context.Context // for background work; created on first use in each activation
@@ -35,7 +35,7 @@ type waitingSession struct {
 // New returns an empty set of Sessions. Other goroutines call onLoop to run a function on the event loop. handle is
 // called with each request whose turn has come. It must fail requests once the activation has ended.
 func New(onLoop func(func()), handle func(*Request)) *Sessions {
-	return &Sessions{onLoop: onLoop, handle: handle, bySession: map[group.Session]*waitingSession{}}
+	return &Sessions{onLoop: onLoop, handle: handle, parked: newParking(), bySession: map[group.Session]*waitingSession{}}
 }
 
 // Len returns the number of waiting sessions.
@@ -144,7 +144,7 @@ func (s *Sessions) RequeueAll() {
 	s.bySession = map[group.Session]*waitingSession{}
 	s.ctx = nil
 	s.cancel = nil
-	s.parked = nil
+	s.parked = newParking()
 	s.woken = nil
 	for _, q := range s.queues {
 		q.waiting = nil
