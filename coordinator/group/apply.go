@@ -246,9 +246,9 @@ func (s *State) swapProtocolRecord(g *group, k recordKey, value []byte) (previou
 }
 
 func (g *group) swapOffset(k recordKey, value []byte) (previous []byte) {
-	name := unique.Make(string(k.topic))
-	t := g.topic(name.Value())
+	t := g.topic(string(k.topic))
 	if t == nil {
+		name := unique.Make(string(k.topic))
 		g.offsets.insert(topicOffsets{topic: name})
 		t = g.topic(name.Value())
 	}
@@ -263,7 +263,7 @@ func (g *group) swapOffset(k recordKey, value []byte) (previous []byte) {
 	if value == nil {
 		t.list.remove(k.partition)
 		if t.list.empty() {
-			g.offsets.remove(name.Value())
+			g.offsets.remove(t.name())
 		}
 	}
 	return previous

@@ -66,18 +66,34 @@ func (s *State) Bases(id string) map[Partition]Base {
 	return bases
 }
 
-// Base returns one partition's base. It is on the path of every commit, and does not allocate.
-func (s *State) Base(id string, p Partition) Base {
-	position := p.Index % partitionsPerRecord
-	r := kbin.Reader{Src: s.bases[id][Partition{p.Topic, p.Index - position}]}
-	if len(r.Src) == 0 || r.Int16() != baseVersion {
-		return BaseAt(-1)
+// BaseReader reads a group's bases. It is on the path of every commit, so it does not allocate, and decodes each base only
+// once if the partitions are in order. The State must not change while it is used.
+type BaseReader struct {
+	records map[Partition][]byte
+	next    Partition // the one that rest begins with
+	rest    kbin.Reader
+}
+
+// ReadBases returns a reader of a group's bases.
+func (s *State) ReadBases(id string) BaseReader { return BaseReader{records: s.bases[id]} }
+
+// Base returns one partition's base.
+func (r *BaseReader) Base(p Partition) Base {
+	first := firstInRecord(p)
+	isAhead := p.Topic == r.next.Topic && first.Index < r.next.Index && r.next.Index <= p.Index
+	if !isAhead {
+		r.next = first
+		r.rest = kbin.Reader{Src: r.records[first]}
+		if len(r.rest.Src) == 0 || r.rest.Int16() != baseVersion {
+			r.rest.Src = nil
+		}
 	}
 
-	for i := int32(0); len(r.Src) > 0; i++ {
-		stored := r.Varlong()
-		sent := stored + r.Varlong()
-		if i == position {
+	for len(r.rest.Src) > 0 {
+		stored := r.rest.Varlong()
+		sent := stored + r.rest.Varlong()
+		r.next.Index++
+		if r.next.Index > p.Index {
 			return Base{stored, sent}
 		}
 	}

@@ -27,8 +27,9 @@ func (m *Machine) NeedsMirror(r *Request) bool {
 	if !isCommit {
 		return !traits.Commits
 	}
+	bases := m.state.ReadBases(r.Group)
 	for p, offset := range m.mirroredOffsetsOf(commit) {
-		if isUnsafeToLose(offset, m.state.Base(r.Group, p)) {
+		if isUnsafeToLose(offset, bases.Base(p)) {
 			return true
 		}
 	}
@@ -86,6 +87,7 @@ func (m *Machine) lacksChange(e *entry, r *Request) bool {
 		return m.importOf(e.id).state == deleting
 	}
 
+	bases := m.state.ReadBases(e.id)
 	for p, asked := range m.mirroredOffsetsOf(commit) {
 		// No write will come for such an offset. The router turns a denial into the commit's error.
 		local, exists := m.state.Offset(e.id, p, m.cfg.Topics)
@@ -94,7 +96,7 @@ func (m *Machine) lacksChange(e *entry, r *Request) bool {
 		}
 
 		// A later commit that is higher has replaced this one. One that is lower waits for itself.
-		if isUnsafeToLose(max(asked, local.Offset), m.state.Base(e.id, p)) && !e.sync.hasSkipped(p) {
+		if isUnsafeToLose(max(asked, local.Offset), bases.Base(p)) && !e.sync.hasSkipped(p) {
 			return true
 		}
 	}

@@ -646,7 +646,8 @@ func (c *simSidecar) acknowledge(r *simRequest, resp kmsg.Response) {
 		for _, p := range commit.Topics[0].Partitions {
 			index := int(p.Partition)
 			local, upstream := c.offset(c.state, index), c.offset(c.upstream.state, index)
-			base := c.state.Base(simGroup, c.partition(index))
+			bases := c.state.ReadBases(simGroup)
+			base := bases.Base(c.partition(index))
 			isOwn := upstream == base.Stored || upstream == base.Sent
 			if isOwn && local >= 0 && (upstream < 0 || upstream > max(p.Offset, local)) {
 				c.fatalf("the commit of %d in partition %d is acknowledged while Kafka has %d", p.Offset, index, upstream)
