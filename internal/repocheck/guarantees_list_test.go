@@ -86,6 +86,9 @@ var guaranteeTests = map[string][]string{
 		"TestReleases",
 		"TestBadCanaryIsRepairedExactly",
 	},
+	"Losing all canaries at once costs no quorum.": {
+		"TestLosingTwoCanariesAtOnceCostsNoQuorum",
+	},
 	"A rollout or failover keeps the commit history.": {
 		"TestHistoryIsTheSameAfterFailoversAndRollouts",
 		"TestClusterAges",
