@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -466,6 +467,8 @@ func (f *fleet) requestOwner(to string, validate bool) string {
 
 // startEvicting requests a migration, and waits until its starts have been looked up.
 func (f *fleet) startEvicting(to string) {
+	// The lookup would wait behind the placeholder's join, which takes as long as a first rebalance.
+	time.Sleep(group.DefaultConfig().InitialRebalanceDelay + time.Second)
 	f.requestOwner(to, false)
 	synctest.Wait()
 }
