@@ -3,7 +3,6 @@ package offsetfile
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -82,7 +81,7 @@ func Read(path string, content []byte, format, group string) (all []Position, un
 	switch {
 	case len(errs.lines) > 0:
 	case format == "json", format == "" && jsonStart.MatchString(text):
-		all = readJSON([]byte(text), &errs)
+		all = readJSON(text, &errs)
 	default:
 		all, uncommittedRows = readTable(text, group, &errs)
 	}
@@ -105,51 +104,6 @@ func Read(path string, content []byte, format, group string) (all []Position, un
 		first[k] = p.FileLine
 	}
 	return all, uncommittedRows, errs.err()
-}
-
-// exampleJSON shows the JSON format in error messages.
-const exampleJSON = `{"group":"g","topic":"t","partition":0,"offset":12}`
-
-func readJSON(content []byte, errs *parseErrors) (all []Position) {
-	in := json.NewDecoder(bytes.NewReader(content))
-	in.DisallowUnknownFields()
-	at := func() string { return errs.location(1 + bytes.Count(content[:in.InputOffset()], []byte("\n"))) }
-	if start, err := in.Token(); err != nil || start != json.Delim('[') {
-		errs.add(at(), "expected a JSON array such as [%s]", exampleJSON)
-		return nil
-	}
-	for in.More() {
-		row := struct {
-			Group *string `json:"group"` // a pointer, because "" is a valid group
-			Position
-		}{Position: Position{Partition: -1, Offset: -1}}
-		switch err, typeErr := in.Decode(&row), (*json.UnmarshalTypeError)(nil); {
-		case errors.As(err, &typeErr):
-			field := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]
-			errs.add(at(), "invalid %s: got a JSON %s, expected an entry such as %s",
-				cmp.Or(field, "entry"), typeErr.Value, exampleJSON)
-			return all
-		case err != nil && len(bytes.Trim(content[in.InputOffset():], ", \t\r\n")) == 0:
-			errs.add(at(), "the JSON array is not closed")
-			return all
-		case err != nil:
-			errs.add(at(), "%v", err)
-			return all
-		}
-		if row.Group == nil {
-			errs.add(at(), "missing group")
-			continue
-		}
-		row.Position.Group, row.FileLine = *row.Group, at()
-		all = append(all, row.Position)
-	}
-	if _, err := in.Token(); err != nil {
-		errs.add(at(), "the JSON array is not closed")
-	} else if rest := bytes.TrimLeft(content[in.InputOffset():], " \t\r\n"); len(rest) > 0 {
-		errs.add(errs.location(1+bytes.Count(content[:len(content)-len(rest)], []byte("\n"))),
-			"unexpected text after the JSON array; import one array at a time")
-	}
-	return all
 }
 
 // parseErrors collects the errors in one input.

@@ -57,6 +57,9 @@ var (
 	// toolNotice matches what kafka-consumer-groups prints about a group beside its table.
 	toolNotice = regexp.MustCompile(
 		`(?m)^[ \t]*(Warning: )?Consumer group '[^\r\n]*' (has no active members|is rebalancing)\.`)
+	// groupLine and summaryLine match what rpk prints above a group's table. It does not quote the name.
+	groupLine   = regexp.MustCompile(`^\s*GROUP\s+(\S.*?)\s*$`)
+	summaryLine = regexp.MustCompile(`^\s*(COORDINATOR(-NODE|-PARTITION)?|STATE|BALANCER|MEMBERS|TOTAL-LAG)(\s+\S+)?\s*$`)
 	quotedOrNot = regexp.MustCompile(`"(?:[^"]|"")*"|[^"]+|"`)
 	nonLetter   = regexp.MustCompile(`\PL`)
 	nonDigit    = regexp.MustCompile(`\D`)
@@ -84,7 +87,8 @@ func decodeText(content []byte, errs *parseErrors) string {
 
 // readTable parses text with each candidate separator and uses the one that can parse every row.
 func readTable(text, group string, errs *parseErrors) (all []Position, uncommittedRows int) {
-	text = toolNotice.ReplaceAllString(text, "")
+	lineEndings := strings.NewReplacer("\r\n", "\n", "\r", "\n")
+	text = replaceUnquoted(toolNotice.ReplaceAllString(text, ""), lineEndings.Replace)
 	separators := []rune{',', ';', '\t', spaceSeparator, multiSpaceSeparator}
 	if first := excelSeparator.FindStringSubmatch(text); first != nil {
 		separators = []rune(first[1])
@@ -121,13 +125,17 @@ func readTable(text, group string, errs *parseErrors) (all []Position, uncommitt
 type tableParser struct {
 	in          *csv.Reader
 	separator   rune
-	lines       []string
+	lines       []string // with trimmed cells
+	rawLines    []string // the same lines as they are in the file
 	group       string   // default for rows without a group
 	header      *columns // nil until a header line is seen
 	columnCount int      // number of columns in the header
-	// clientColumn is the index of CONSUMER-ID in the table of kafka-consumer-groups, or 0. From there on, cells can
-	// contain spaces.
+	// clientColumn is the index of the member's id in a table of kafka-consumer-groups or rpk, or 0. From there on, cells
+	// can contain spaces.
 	clientColumn int
+
+	hasGroupLine bool // whether a line above a table has named its group
+	inTable      bool // whether a header or a row has come since that line, or since the start
 
 	positions       []Position
 	uncommittedRows int
@@ -143,6 +151,7 @@ func (t *tableParser) valid() bool {
 func (t *tableParser) read(text string, separator rune) {
 	t.preambleErrs.path = t.errs.path
 	t.separator = separator
+	t.rawLines = strings.Split(text, "\n")
 	text = trimCells(text, separator)
 	t.lines = strings.Split(text, "\n")
 
@@ -166,8 +175,16 @@ func (t *tableParser) read(text string, separator rune) {
 			t.parseRow(cells)
 		}
 	}
-	t.errs.merge(&t.preambleErrs)
+	t.rejectPreamble()
 }
+
+// rejectPreamble reports the lines that were not understood, once it is clear that no header follows them.
+func (t *tableParser) rejectPreamble() {
+	t.errs.merge(&t.preambleErrs)
+	t.skipPreamble()
+}
+
+func (t *tableParser) skipPreamble() { t.preambleErrs = parseErrors{path: t.errs.path} }
 
 // Separators for space-aligned tables. With multiSpaceSeparator, columns are at least two spaces apart, so that a cell
 // such as a timestamp can contain single spaces.
@@ -176,7 +193,7 @@ const (
 	multiSpaceSeparator = '\v'
 )
 
-// trimCells removes the whitespace around cells and normalizes line endings. It leaves quoted text unchanged.
+// trimCells removes the whitespace around cells. It leaves quoted text unchanged.
 func trimCells(text string, separator rune) string {
 	blank := `[\t\p{Zs}]`
 	if separator == '\t' {
@@ -184,12 +201,8 @@ func trimCells(text string, separator rune) string {
 	}
 	blanks := regexp.MustCompile(blank + map[rune]string{spaceSeparator: "+", multiSpaceSeparator: "{2,}"}[separator])
 	around := regexp.MustCompile(blank + "*(" + regexp.QuoteMeta(string(separator)) + "|\n)" + blank + "*")
-	ends := strings.NewReplacer("\r\n", "\n", "\r", "\n")
-	text = quotedOrNot.ReplaceAllStringFunc(text, func(part string) string {
-		if part[0] == '"' {
-			return part
-		}
-		if part = ends.Replace(part); !strings.ContainsFunc(part, isBlank) {
+	text = replaceUnquoted(text, func(part string) string {
+		if !strings.ContainsFunc(part, isBlank) {
 			return part
 		}
 		if part = around.ReplaceAllString(part, "$1"); separator == spaceSeparator || separator == multiSpaceSeparator {
@@ -198,6 +211,16 @@ func trimCells(text string, separator rune) string {
 		return part
 	})
 	return strings.Trim(text, " ")
+}
+
+// replaceUnquoted applies replace to the parts of text that are outside double quotes.
+func replaceUnquoted(text string, replace func(string) string) string {
+	return quotedOrNot.ReplaceAllStringFunc(text, func(part string) string {
+		if part[0] == '"' {
+			return part
+		}
+		return replace(part)
+	})
 }
 
 func isBlank(r rune) bool { return r == '\t' || unicode.Is(unicode.Zs, r) }
@@ -215,42 +238,80 @@ func (t *tableParser) parseRow(cells []string) {
 		_, err := strconv.ParseInt(cell, 10, 64) // fast path for the common case
 		return err == nil || numeric.MatchString(cell)
 	})
-	if !hasNumber && t.parseHeader(at, cells) {
-		t.preambleErrs = parseErrors{path: t.errs.path}
+	if group, found := t.groupNamedBy(line, cells); found {
+		t.startGroup(group)
 		return
 	}
+	if !hasNumber && t.parseHeader(at, cells) {
+		t.skipPreamble()
+		t.inTable = true
+		return
+	}
+
+	// Only what is above a table can be a title. Further down, a line may be a damaged row, or another group's name.
+	errs := &t.preambleErrs
+	if t.inTable {
+		errs = &t.errs
+	}
+
 	comment := cells[0] != "" && cells[0][0] == '#' && !t.isQuoted(0)
 	if len(cells) < 3 || !hasNumber {
-		if len(cells) == 2 && strings.EqualFold(cells[0], "group") { // rpk prints the group above its table
-			t.group = cells[1]
-		}
-		if !comment {
+		isSummary := t.hasGroupLine && !t.inTable && summaryLine.MatchString(t.rawLines[line-1])
+		if !comment && !isSummary {
 			hint := ""
 			if len(cells) > 2 && t.header == nil {
 				hint = ". Accepted column names: " + strings.Join(columnAliasHelp[:], "; ")
 			}
-			t.preambleErrs.add(at, "%.60q is not a row of group, topic, partition and offset%s",
-				strings.Join(cells, " "), hint)
+			errs.add(at, "%.60q is not a row of group, topic, partition and offset%s", strings.Join(cells, " "), hint)
 		}
 		return
 	}
+
 	t.candidateRows++
 	p, err := t.parsePosition(cells)
 	switch {
-	case err != nil && t.header == nil && len(t.positions) == 0:
-		t.preambleErrs.add(at, "%v", err)
 	case comment && err == nil:
 		t.errs.add(at, "this line could be a comment or an offset of group %q; remove the line or quote the name",
 			p.Group)
 	case comment:
 	case err != nil:
-		t.errs.add(at, "%v", err)
+		errs.add(at, "%v", err)
 	case p.Offset == uncommitted:
 		t.uncommittedRows++
 	default:
+		t.rejectPreamble()
+		t.inTable = true
 		p.FileLine = at
 		t.positions = append(t.positions, p)
 	}
+}
+
+// groupNamedBy returns the group if a line names one above its table, as rpk and 'groups describe' do.
+func (t *tableParser) groupNamedBy(line int, cells []string) (group string, found bool) {
+	if !strings.EqualFold(cells[0], "group") {
+		return "", false
+	}
+	if len(cells) == 2 {
+		return cells[1], true
+	}
+
+	// Only the next line tells a name with spaces from a header, or from a row of the group "GROUP".
+	name := groupLine.FindStringSubmatch(t.rawLines[line-1])
+	if name == nil || line == len(t.rawLines) || !summaryLine.MatchString(t.rawLines[line]) {
+		return "", false
+	}
+	return name[1], true
+}
+
+// startGroup ends the previous group's table, if there is one.
+func (t *tableParser) startGroup(group string) {
+	if t.hasGroupLine {
+		t.rejectPreamble()
+	}
+	t.group = group
+	t.hasGroupLine = true
+	t.header = nil
+	t.inTable = false
 }
 
 // parseHeader reports whether cells is a header line, and if so adopts its column order.
@@ -281,14 +342,15 @@ func (t *tableParser) parseHeader(at string, cells []string) bool {
 	t.header, t.columnCount = &found, len(cells)
 
 	t.clientColumn = 0
-	if at := slices.Index(cells, "CONSUMER-ID"); t.separator == spaceSeparator && at > slices.Max(found[:]) {
-		t.clientColumn = at
+	client := max(slices.Index(cells, "CONSUMER-ID"), slices.Index(cells, "MEMBER-ID"))
+	if t.separator == spaceSeparator && client > slices.Max(found[:]) {
+		t.clientColumn = client
 	}
 	return true
 }
 
-// hasSpacesOnlyInClient reports whether a row of kafka-consumer-groups has more cells than its header only because of
-// its client id. A space in the group's name would shift the topic, or the lag, to where the other kind of cell belongs.
+// hasSpacesOnlyInClient reports whether a row has more cells than its header only because of its client id. A space in
+// the group's name would shift the topic, or the lag, to where the other kind of cell belongs.
 func (t *tableParser) hasSpacesOnlyInClient(cells []string) bool {
 	firstNumber := t.header[partitionColumn]
 	isText := func(cell string) bool {

@@ -203,3 +203,45 @@ func TestSpaceInGroupIsNotTakenForOneInClientID(t *testing.T) {
 		t.Errorf("got %v, want an error", got)
 	}
 }
+
+// rpkGroup returns what 'rpk group describe' prints for a group. It has a table only if there are rows.
+func rpkGroup(name string, rows ...string) string {
+	text := "GROUP        " + name + "\nCOORDINATOR  1\nSTATE        Empty\nBALANCER     \nTOTAL-LAG    8\n\n"
+	if len(rows) == 0 {
+		return text
+	}
+	return text + "TOPIC  PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG  MEMBER-ID  CLIENT-ID  HOST\n" +
+		strings.Join(rows, "\n") + "\n\n"
+}
+
+func TestEachGroupOfRpkGetsItsOwnOffsets(t *testing.T) {
+	for _, name := range []string{"Refund Service", "a  b", "svc 2", "a 1 2", "a, b", "topic partition offset", "7"} {
+		text := rpkGroup("idle") + rpkGroup("first", "a  0  1  9  8") + rpkGroup("idle too") +
+			rpkGroup(name, "b  0  2  9  7  My App-1f3a  My App  10.0.0.1") + rpkGroup("last")
+		want := []Position{{Group: "first", Topic: "a", Offset: 1}, {Group: name, Topic: "b", Offset: 2}}
+		for _, lineEnding := range []string{"\n", "\r\n", "\r"} {
+			got, _, err := Read("f", []byte(strings.ReplaceAll(text, "\n", lineEnding)), "", "")
+			for i := range got {
+				got[i].FileLine = ""
+			}
+			if err != nil || !reflect.DeepEqual(got, want) {
+				t.Errorf("%q with %q: got %+v, %v", name, lineEnding, got, err)
+			}
+		}
+	}
+}
+
+func TestLineBetweenTablesMustBeUnderstood(t *testing.T) {
+	const table = "TOPIC PARTITION OFFSET\nb 0 2\n"
+	first := rpkGroup("first", "a  0  1  9  8")
+	for text, want := range map[string]string{
+		first + "Refund Service\n" + table:                  `f:10: "Refund Service" is not a row`,
+		first + "GROUP Refund Service\n" + table:            `f:10: "GROUP Refund Service" is not a row`,
+		first + "GROUP\n" + table:                           `f:10: "GROUP" is not a row`,
+		rpkGroup("lost its header") + "a 0 1 9 8\n" + first: "f:7: 5 columns",
+	} {
+		if got, _, err := Read("f", []byte(text), "", ""); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("want %s, got %+v, %v", want, got, err)
+		}
+	}
+}
