@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
@@ -18,6 +20,8 @@ type habit struct {
 	command  string // the 'groups' subcommand that it implies, if any
 	ours     string // the words that replace it, where VALUE stands for its value
 	accepted bool   // it is replaced silently; otherwise our command is only printed
+
+	convertTime func(string) string // rewrites VALUE, if it is a time, so that it means the same to us
 }
 
 // habits is keyed by the word, followed by VALUE if it takes one, or by one particular value.
@@ -42,8 +46,8 @@ var habits = map[string]habit{
 	"--delete":            {command: "delete"},
 	"rewind":              {command: "undo"},
 	"rollback":            {command: "undo"},
-	"--to-datetime VALUE": {command: "undo", ours: "--to VALUE"},
-	"--by-duration VALUE": {command: "undo"},
+	"--to-datetime VALUE": {command: "seek", ours: "--to VALUE", convertTime: assumeUTC},
+	"--by-duration VALUE": {command: "seek", ours: "--to VALUE", convertTime: fromISODuration},
 	"reset":               {command: "seek"},
 	"reset-offsets":       {command: "seek"},
 	"--reset-offsets":     {command: "seek"},
@@ -58,6 +62,30 @@ var habits = map[string]habit{
 // splitTime matches a flag with a time that was pasted from a table without quotes, so that the shell has split it.
 var splitTime = regexp.MustCompile(`^--(to|since|until) \d{4}-\d\d-\d\d \d\d:\d\d[\d:.Z+-]*$`)
 
+var (
+	zonelessTime = regexp.MustCompile(`^\d{4}-\d\d-\d\dT[\d:.]+$`)
+	isoDuration  = regexp.MustCompile(`(?i)^P(?:(\d+)D)?(?:T((?:[\d.]+[HMS])+))?$`)
+)
+
+// assumeUTC adds the zone in which Kafka's tool reads a time without one. We would read it as local time.
+func assumeUTC(text string) string {
+	if zonelessTime.MatchString(text) {
+		return text + "Z"
+	}
+	return text
+}
+
+// fromISODuration rewrites a duration such as P1DT30M as 24h30m0s.
+func fromISODuration(text string) string {
+	parts := isoDuration.FindStringSubmatch(text)
+	if parts == nil {
+		return text
+	}
+	days, _ := strconv.Atoi(parts[1])
+	rest, _ := time.ParseDuration(strings.ToLower(parts[2]))
+	return (time.Duration(days)*24*time.Hour + rest).String()
+}
+
 // translation is a command line in our words.
 type translation struct {
 	groups       *cli.Command
@@ -65,7 +93,8 @@ type translation struct {
 	flags, args  []string
 	used         []string // the habits
 	rejected     string   // the first one that is not accepted
-	targetChosen bool     // by a habit such as --to-datetime, which outweighs --reset-offsets
+	targetChosen bool     // by a habit such as --from-file, which outweighs --reset-offsets
+	hasTime      bool     // whether the target is a time, which 'undo' takes too
 }
 
 // translateHabits replaces the accepted habits in a command line. For the others, the error has our command.
@@ -178,7 +207,12 @@ func (t *translation) apply(word string, h habit, value string) {
 	if !h.accepted {
 		t.rejected = cmp.Or(t.rejected, word)
 	}
-	if h.command != "" && !t.targetChosen {
+	if h.convertTime != nil {
+		value = h.convertTime(value)
+		t.hasTime = true
+	}
+	staysUndo := h.convertTime != nil && t.command == t.groups.Command("undo")
+	if h.command != "" && !t.targetChosen && !staysUndo {
 		t.command = t.groups.Command(h.command)
 		t.targetChosen = value != ""
 	}
@@ -226,5 +260,10 @@ func (t *translation) suggestion() error {
 		unknown = "flag " + t.rejected
 	}
 	ours := phrase.Command{Args: strings.Fields(path)}.With(t.flags...).ForGroups(t.args...)
-	return fmt.Errorf("unknown %s: did you mean '%s'? (see '%s --help')", unknown, ours, path)
+	err := fmt.Errorf("unknown %s: did you mean '%s'? (see '%s --help')", unknown, ours, path)
+	if t.hasTime && t.command.Name == "seek" {
+		return fmt.Errorf("%w\nThat goes by the records' timestamps, as Kafka's tool does. "+
+			"To restore the offsets that the group had at that time, write undo instead of seek", err)
+	}
+	return err
 }

@@ -114,23 +114,28 @@ func TestEveryChangePrintsHowToUndoIt(t *testing.T) {
 func TestHabitsOfOtherToolsPrintOurCommand(t *testing.T) {
 	t.Parallel()
 	for typed, want := range map[string]string{
-		"groups --bootstrap-server b:1 --list":                     "list --bootstrap b:1",
-		"--bootstrap-server b:1 --describe --group g":              "describe --bootstrap b:1 g",
-		"groups --describe --all-groups":                           "list",
-		"groups reset-offsets":                                     "seek --topic TOPIC --to OFFSET GROUP",
-		"groups --reset-offsets --group g --topic t --to-earliest": "seek --topic t --to earliest g",
-		"groups --to-datetime 14:05 --reset-offsets --group g":     "undo --to 14:05 g",
-		"groups --reset-offsets --group g --from-file f":           "import --group g f",
-		"groups seek g --topic t --shift-by 5 --execute":           "seek --topic t --to +5 --execute g",
-		"groups seek lag --topic rewind --shift-by -5":             "seek --topic rewind --to -5 lag",
-		"group seek g --to start --topics t":                       "seek --to earliest --topic t g",
-		"groups --reset-offsets --all-topics --to-latest":          "seek --all-topics --to latest GROUP",
+		"groups --bootstrap-server b:1 --list":                      "list --bootstrap b:1",
+		"--bootstrap-server b:1 --describe --group g":               "describe --bootstrap b:1 g",
+		"groups --describe --all-groups":                            "list",
+		"groups reset-offsets":                                      "seek --topic TOPIC --to OFFSET GROUP",
+		"groups --reset-offsets --group g --topic t --to-earliest":  "seek --topic t --to earliest g",
+		"groups --to-datetime 14:05 --reset-offsets --group g":      "seek --to 14:05 --topic TOPIC g",
+		"groups --all-topics --to-datetime 2020-01-07T15:45:00.000": "seek --all-topics --to 2020-01-07T15:45:00.000Z GROUP",
+		"groups --all-topics --to-datetime 2020-01-07T15:45:00-05":  "seek --all-topics --to 2020-01-07T15:45:00-05 GROUP",
+		"groups undo g --to-datetime 2020-01-07T15:45:00":           "undo --to 2020-01-07T15:45:00Z g",
+		"groups --reset-offsets --topic t --by-duration P1DT1H30M":  "seek --topic t --to 25h30m0s GROUP",
+		"groups --reset-offsets --group g --from-file f":            "import --group g f",
+		"groups seek g --topic t --shift-by 5 --execute":            "seek --topic t --to +5 --execute g",
+		"groups seek lag --topic rewind --shift-by -5":              "seek --topic rewind --to -5 lag",
+		"group seek g --to start --topics t":                        "seek --to earliest --topic t g",
+		"groups --reset-offsets --all-topics --to-latest":           "seek --all-topics --to latest GROUP",
 		"lag":               "list",
 		"groups lag g":      "describe g",
 		"rewind g --to 10m": "undo --to 10m g",
 	} {
 		expectError(t, nil, exit.Usage, "did you mean 'offset-sidecar groups "+want+"'?", strings.Fields(typed)...)
 	}
+	expectError(t, nil, exit.Usage, "write undo instead of seek", "groups", "--by-duration", "PT5M")
 	expectError(t, nil, exit.Usage, "contradicts", "groups", "delete", "g", "--dry-run", "--execute",
 		"--bootstrap", cmdtest.ClosedAddr)
 	expectError(t, nil, exit.Usage, "unknown flag --dry-run", "handover", "--dry-run", "--admin", cmdtest.ClosedAddr)
