@@ -78,14 +78,18 @@ func (c *Command) start(s *Sidecar) error {
 		s.logger.Info("variables are withheld from the command", "names", strings.Join(names, ","),
 			"hint", "if the command needs one of them, give it or the sidecar a variable with another name")
 	}
+	return c.startProcess()
+}
 
+// startProcess starts the child, and passes signals on to it until it exits.
+func (c *Command) startProcess() error {
 	// The terminal sends signals such as Ctrl-C to the whole foreground group. In the background, the child gets its
 	// own process group so that it receives each signal only once, from us.
-	c.foreground = inForeground()
+	hasTerminal, inForeground := terminalState()
+	c.foreground = inForeground
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: !c.foreground}
 	signals := make(chan os.Signal, 8)
-	forwarded := []os.Signal{syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH}
-	for _, sig := range forwarded {
+	for _, sig := range forwardedSignals(hasTerminal) {
 		if !signal.Ignored(sig) { // let the child inherit the effect of nohup
 			signal.Notify(signals, sig)
 		}
@@ -111,15 +115,40 @@ func missingNames(environ, child []string) (names []string) {
 	return names
 }
 
-// inForeground reports whether this process is in the terminal's foreground process group.
-func inForeground() bool {
+// maxSignal is the last real-time signal of Linux. Package signal ignores the numbers that a system lacks.
+const maxSignal = 64
+
+// forwardedSignals returns every signal that can be caught and is not about the sidecar's own process.
+func forwardedSignals(hasTerminal bool) (all []os.Signal) {
+	kept := []syscall.Signal{
+		syscall.SIGKILL, syscall.SIGSTOP, // cannot be caught
+		syscall.SIGINT, syscall.SIGTERM, // stop the sidecar, which then signals the child
+		syscall.SIGURG, syscall.SIGPROF, // used by the Go runtime
+		syscall.SIGCHLD, syscall.SIGPIPE, syscall.SIGXCPU, syscall.SIGXFSZ,
+		syscall.SIGSEGV, syscall.SIGBUS, syscall.SIGFPE, syscall.SIGILL, syscall.SIGTRAP, syscall.SIGSYS,
+	}
+	if hasTerminal {
+		// These are for the shell's job control. Elsewhere, applications such as Karafka give them their own meaning.
+		kept = append(kept, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGCONT)
+	}
+
+	for sig := syscall.Signal(1); sig <= maxSignal; sig++ {
+		if !slices.Contains(kept, sig) {
+			all = append(all, sig)
+		}
+	}
+	return all
+}
+
+// terminalState reports whether this process has a terminal, and whether it is in its foreground process group.
+func terminalState() (hasTerminal, inForeground bool) {
 	tty, err := os.Open("/dev/tty")
 	if err != nil {
-		return false
+		return false, false
 	}
 	defer func() { _ = tty.Close() }()
 	group, err := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCGPGRP)
-	return err == nil && group == unix.Getpgrp()
+	return true, err == nil && group == unix.Getpgrp()
 }
 
 // wait records the child's exit code. As PID 1 of a container it also reaps orphaned processes, which would otherwise
