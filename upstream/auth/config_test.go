@@ -36,15 +36,21 @@ func TestInvalidPropertiesAreRejected(t *testing.T) {
 	const sasl = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"
 	const providers = sasl + "sasl.username=app\nconfig.providers=p\nconfig.providers.p.class=org.apache.kafka.common.config.provider."
 	for text, wantErr := range map[string]string{
-		"security.protocol=TLS": "one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL",
-		"security.protocol=SSL\nssl.truststore.location=" + certificates:                                                         "keytool -exportcert",
-		"security.protocol=SSL\nssl.ca.location=/none":                                                                           "ssl.ca.location: open /none",
-		"security.protocol=SSL\nssl.ca.pem=nothing":                                                                              "no certificate",
-		"security.protocol=SSL\nssl.key.pem=nothing":                                                                             "certificate and key",
-		"security.protocol=SASL_SSL":                                                                                             "sasl.mechanism is missing",
-		"security.protocol=SASL_SSL\nsasl.mechanism=NTLM":                                                                        `"NTLM"`,
-		"security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.username=app":                                                    "password is missing",
-		"security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER":                                                                 "sasl.oauthbearer.token.endpoint.url",
+		"spring.kafka.properties.security.protocol=SASL_SSL":                  `without the prefix "spring.kafka.properties."`,
+		"kafka.sasl.jaas.config=xyzzy":                                        `without the prefix "kafka."`,
+		"KAFKA_SECURITY_PROTOCOL=SSL":                                         "KAFKA_SECURITY_PROTOCOL is not read",
+		"{\n\"security.protocol\": \"SSL\"\n}":                                "with Kafka's own keys",
+		"sasl.mechanism=PLAIN\nsasl.password=xyzzy":                           "security.protocol is missing, so sasl.mechanism would be ignored",
+		"ssl.ca.location=ca.pem":                                              "security.protocol is missing, so ssl.ca.location would be ignored",
+		"security.protocol=TLS":                                               "one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL",
+		"security.protocol=SSL\nssl.truststore.location=" + certificates:      "keytool -exportcert",
+		"security.protocol=SSL\nssl.ca.location=/none":                        "ssl.ca.location: open /none",
+		"security.protocol=SSL\nssl.ca.pem=nothing":                           "no certificate",
+		"security.protocol=SSL\nssl.key.pem=nothing":                          "certificate and key",
+		"security.protocol=SASL_SSL":                                          "sasl.mechanism is missing",
+		"security.protocol=SASL_SSL\nsasl.mechanism=NTLM":                     `"NTLM"`,
+		"security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.username=app": "password is missing",
+		"security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER":              "sasl.oauthbearer.token.endpoint.url",
 		"security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=https://a.test/t":           "client.id",
 		sasl + `sasl.jaas.config=org.example.Vault required path="/kafka";`:                                                      "org.example.Vault",
 		sasl + `sasl.jaas.config=x.PlainLoginModule required username="app" password="xyzzy"plugh";`:                             "sasl.jaas.config: syntax error: expected MODULE",
@@ -236,4 +242,15 @@ func authenticator(conn net.Conn) string {
 		}
 	}
 	return sent
+}
+
+func TestFileWithoutSettingsForKafkaMeansPlaintext(t *testing.T) {
+	for _, text := range []string{
+		"", "server.ssl.key-store=web.p12", "kafka.security.protocol=PLAINTEXT\nsasl.mechanism=",
+		"security.protocol=PLAINTEXT\nsasl.mechanism=PLAIN\nproducer.security.protocol=SSL",
+	} {
+		if _, err := auth.Load(write(t, "client.properties", text)); err != nil {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
 }

@@ -52,11 +52,9 @@ type serviceTicket struct {
 
 // loadKerberos sets up GSSAPI from the options of Krb5LoginModule, or from librdkafka's sasl.kerberos.* properties.
 func (c *clientConfig) loadKerberos(creds *credentials, jaas map[string]string) (err error) {
-	path := strings.TrimPrefix(cmp.Or(jaas["keyTab"], c.get("sasl.kerberos.keytab")), "file:")
-	principal := cmp.Or(jaas["principal"], c.get("sasl.kerberos.principal"))
-	if path == "" || principal == "" {
-		return errors.New(`GSSAPI needs a keytab and a principal, and cannot use a ticket cache or a password: set ` +
-			`keyTab="..." principal="..." in sasl.jaas.config, or set sasl.kerberos.keytab and sasl.kerberos.principal`)
+	path, principal, err := c.kerberosIdentity(jaas)
+	if err != nil {
+		return err
 	}
 
 	c.recordPath(path)
@@ -90,6 +88,17 @@ func (c *clientConfig) loadKerberos(creds *credentials, jaas map[string]string) 
 	creds.rejectionFix = "check that the broker's keytab has the current key of " + m.service + "/HOST, " +
 		"that its sasl.kerberos.principal.to.local.rules cover the principal, and that the clocks agree"
 	return nil
+}
+
+// kerberosIdentity returns the path of the keytab, and the principal.
+func (c *clientConfig) kerberosIdentity(jaas map[string]string) (path, principal string, err error) {
+	path = strings.TrimPrefix(cmp.Or(jaas["keyTab"], c.get("sasl.kerberos.keytab")), "file:")
+	principal = cmp.Or(jaas["principal"], c.get("sasl.kerberos.principal"))
+	if path == "" || principal == "" {
+		err = errors.New(`GSSAPI needs a keytab and a principal, and cannot use a ticket cache or a password: set ` +
+			`keyTab="..." principal="..." in sasl.jaas.config, or set sasl.kerberos.keytab and sasl.kerberos.principal`)
+	}
+	return path, principal, err
 }
 
 // readKeytab returns the keytab, and the encryption types of the principal's usable keys.

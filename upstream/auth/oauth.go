@@ -88,7 +88,7 @@ func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, er
 		if name, ok := strings.CutPrefix(option, "extension_"); ok {
 			found[name] = value
 		} else if name, ok := strings.CutPrefix(option, "oauth.sasl.extension."); ok {
-			found[name], _ = strimziOption(jaas, option)
+			found[name], _ = c.strimziOption(jaas, option)
 		}
 	}
 	if list := c.get("sasl.oauthbearer.extensions"); list != "" {
@@ -163,9 +163,9 @@ func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) 
 
 // strimziOption looks up an option in Strimzi's order: the environment variable OAUTH_CLIENT_ID, the environment
 // variable oauth.client.id, and then sasl.jaas.config.
-func strimziOption(jaas map[string]string, key string) (value string, set bool) {
+func (c *clientConfig) strimziOption(jaas map[string]string, key string) (value string, set bool) {
 	for _, name := range strimziVariables(key) {
-		if value, set = os.LookupEnv(name); set {
+		if value, set = c.lookupEnv(name); set {
 			return value, true
 		}
 	}
@@ -177,7 +177,7 @@ func strimziOption(jaas map[string]string, key string) (value string, set bool) 
 func (c *clientConfig) strimziTokens(jaas map[string]string) (tokenSource, error) {
 	option := func(name string) string {
 		c.noteStrimziOption("oauth." + name)
-		value, _ := strimziOption(jaas, "oauth."+name)
+		value, _ := c.strimziOption(jaas, "oauth."+name)
 		return value
 	}
 	if path := option("access.token.location"); path != "" {
@@ -191,7 +191,7 @@ func (c *clientConfig) strimziTokens(jaas map[string]string) (tokenSource, error
 	for _, name := range []string{"ssl.truststore.location", "ssl.truststore.certificates", "ssl.truststore.password"} {
 		tlsOptions[name] = option(name)
 	}
-	if algorithm, set := strimziOption(jaas, "oauth.ssl.endpoint.identification.algorithm"); set {
+	if algorithm, set := c.strimziOption(jaas, "oauth.ssl.endpoint.identification.algorithm"); set {
 		tlsOptions["ssl.endpoint.identification.algorithm"] = algorithm
 	}
 	e, err := c.newEndpoint("oauth.token.endpoint.uri", option("token.endpoint.uri"), tlsOptions)
@@ -257,8 +257,18 @@ func (c *clientConfig) azureTokens(jaas map[string]string) (tokenSource, error) 
 func (c *clientConfig) newEndpoint(key, address string, options map[string]string) (*tokenEndpoint, error) {
 	endpoint, err := url.Parse(address)
 	isHTTP := err == nil && (endpoint.Scheme == "https" || endpoint.Scheme == "http")
-	if !isHTTP || endpoint.Host == "" {
+	isUnknown := c.isOutline && strings.Contains(address, Unknown)
+	if (!isHTTP || endpoint.Host == "") && !isUnknown {
 		return nil, fmt.Errorf("%s is not a valid URL: it must start with https:// or http://", key)
+	}
+
+	e := &tokenEndpoint{
+		url:   endpoint,
+		form:  url.Values{"grant_type": {"client_credentials"}},
+		files: map[string]*tokenFile{},
+	}
+	if c.isOutline {
+		return e, nil
 	}
 
 	sub := *c
@@ -279,10 +289,6 @@ func (c *clientConfig) newEndpoint(key, address string, options map[string]strin
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = config
 	configureTransport(transport)
-	return &tokenEndpoint{
-		url:    endpoint,
-		client: &http.Client{Transport: transport},
-		form:   url.Values{"grant_type": {"client_credentials"}},
-		files:  map[string]*tokenFile{},
-	}, nil
+	e.client = &http.Client{Transport: transport}
+	return e, nil
 }

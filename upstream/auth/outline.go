@@ -43,8 +43,8 @@ var (
 )
 
 // ReadOutline reads a properties file without opening the files that it names, and checks what can be checked without
-// them. getenv returns the value of a variable on the other machine, or Unknown.
-func ReadOutline(path string, getenv func(name string) string) (*Outline, error) {
+// them. lookupEnv returns the value of a variable on the other machine, or Unknown, and whether it is known to be set.
+func ReadOutline(path string, lookupEnv func(name string) (value string, isSet bool)) (*Outline, error) {
 	text, err := input.Settings.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -54,14 +54,15 @@ func ReadOutline(path string, getenv func(name string) string) (*Outline, error)
 		return nil, err
 	}
 
-	config := &clientConfig{values: values, dir: filepath.Dir(path), digest: sha256.New()}
-	o := &outliner{config: config, getenv: getenv}
+	config := &clientConfig{values: values, dir: filepath.Dir(path), digest: sha256.New(), isOutline: true}
+	o := &outliner{config: config, lookupEnv: lookupEnv}
+	config.lookupEnv = o.readHandlerVariable
 	if err := o.readProperty("security.protocol"); err != nil {
 		return nil, err
 	}
 	o.Protocol = strings.ToUpper(o.config.get("security.protocol"))
-	if o.Protocol != "" && o.Protocol != Unknown {
-		if err := checkProtocol(o.Protocol); err != nil {
+	if o.Protocol != Unknown {
+		if err := config.checkProtocol(o.Protocol); err != nil {
 			return nil, err
 		}
 	}
@@ -94,8 +95,8 @@ func (o *Outline) MayUseSASL() bool {
 // outliner builds an Outline.
 type outliner struct {
 	Outline
-	config *clientConfig
-	getenv func(name string) string
+	config    *clientConfig
+	lookupEnv func(name string) (value string, isSet bool)
 }
 
 // readProperty records what a property needs, if the protocol uses it, and replaces the variables in its value.
@@ -133,7 +134,8 @@ func (o *outliner) readVariable(property string, variable []string) (string, err
 		if !slices.Contains(o.Variables, key) {
 			o.Variables = append(o.Variables, key)
 		}
-		return o.getenv(key), nil
+		value, _ := o.lookupEnv(key)
+		return value, nil
 	case "FileConfigProvider":
 		o.addFile(File{Property: property, Path: path})
 		return Unknown, nil
@@ -173,20 +175,65 @@ func (o *outliner) readLogin() error {
 	if err != nil {
 		return err
 	}
-	usesPassword := o.Mechanism == "PLAIN" || strings.HasPrefix(o.Mechanism, "SCRAM-")
-	hidesOptions := len(jaas) == 0 && strings.Contains(o.config.get("sasl.jaas.config"), Unknown)
-	if usesPassword && !hidesOptions {
-		if err := o.config.loadPassword(new(credentials), o.Mechanism, jaas); err != nil {
-			return err
+	if len(jaas) == 0 && strings.Contains(o.config.get("sasl.jaas.config"), Unknown) && o.Mechanism != "AWS_MSK_IAM" {
+		jaas = map[string]string{}
+		for _, option := range requiredOptions {
+			jaas[option] = Unknown
 		}
-	}
-	if o.Mechanism == "GSSAPI" {
-		o.addFile(File{Property: "the Kerberos configuration", Path: o.config.defaultKrb5Conf()})
 	}
 
 	// A class that only the other machine knows may well be supported.
-	maps.DeleteFunc(o.config.values, func(_, value string) bool { return strings.Contains(value, Unknown) })
-	return o.config.rejectCustomLogin(o.Mechanism)
+	known := *o.config
+	known.values = maps.Clone(known.values)
+	maps.DeleteFunc(known.values, func(_, value string) bool { return strings.Contains(value, Unknown) })
+	if err := known.rejectCustomLogin(o.Mechanism); err != nil {
+		return err
+	}
+	return o.checkMechanism(jaas)
+}
+
+// requiredOptions are what an unknown sasl.jaas.config is assumed to have.
+var requiredOptions = []string{
+	"username", "password", "keyTab", "principal", "clientId", "clientSecret",
+	"oauth.token.endpoint.uri", "oauth.client.id", "oauth.client.secret",
+}
+
+// azureTokenFile is where the webhook of Azure's workload identity mounts a pod's token.
+const azureTokenFile = "/var/run/secrets/azure/tokens/azure-identity-token"
+
+// checkMechanism runs the checks of [clientConfig.loadSASL] that need no other file.
+func (o *outliner) checkMechanism(jaas map[string]string) error {
+	c := o.config
+	switch {
+	case o.Mechanism == "AWS_MSK_IAM":
+		return loadMSK(new(credentials), jaas)
+	case o.Mechanism == "GSSAPI":
+		o.addFile(File{Property: "the Kerberos configuration", Path: c.defaultKrb5Conf()})
+		_, _, err := c.kerberosIdentity(jaas)
+		return err
+	case o.Mechanism != "OAUTHBEARER":
+		return c.loadPassword(new(credentials), o.Mechanism, jaas)
+	case c.loginHandler() == azureHandler:
+		o.addFile(File{Property: azureHandler, Path: azureTokenFile, IsToken: true})
+		return nil
+	case c.loginHandler() == Unknown:
+		return nil
+	}
+
+	if strings.Contains(c.get("sasl.oauthbearer.extensions"), Unknown) {
+		delete(c.values, "sasl.oauthbearer.extensions")
+	}
+	return c.loadOAuth(new(credentials), jaas)
+}
+
+// readHandlerVariable records a variable that a login handler reads by itself, if the other machine has it.
+func (o *outliner) readHandlerVariable(name string) (value string, isSet bool) {
+	value, isSet = o.lookupEnv(name)
+	if isSet && !slices.Contains(o.Variables, name) {
+		o.Variables = append(o.Variables, name)
+		o.addIfFile(strings.ToLower(strings.ReplaceAll(name, "_", ".")), value)
+	}
+	return value, isSet
 }
 
 // addIfFile records the value of a property or JAAS option if it is a path.

@@ -28,6 +28,7 @@ const (
 	byTarget           // the KIND/NAME, in lower case, of the workload that an autoscaler or a Rollout controls
 	byLabel            // one LABEL=VALUE that a NetworkPolicy requires, or "" if there is none
 	byScope            // an application that may use a Dapr Component, or "" if all may
+	byMount            // a ConfigMap or Secret that a workload has as a volume, as [source.String] names it
 )
 
 func newIndex() index {
@@ -45,6 +46,14 @@ func (x index) add(object *yaml.Node) {
 	file(byName, objectName(object))
 	if target := cmp.Or(workloadRef(object), scaleTarget(object)); target != "" {
 		file(byTarget, strings.ToLower(target))
+	}
+
+	if workload, isWorkload := workloadKinds[kind]; isWorkload {
+		for _, volume := range items(nodeAt(object, workload.pods...), "spec", "volumes") {
+			for _, from := range sourcesOf(volume) {
+				file(byMount, from.String())
+			}
+		}
 	}
 
 	switch kind {

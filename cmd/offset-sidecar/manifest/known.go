@@ -78,7 +78,14 @@ var known = []struct {
 	{nestedName, `(protocol([-_.]config)?|tls|ssl|enabled?)$`, ""},
 	{kafkaName, kafkaWord, ""},
 
-	{loginName, `registry|oauth|^server[_.]`, ""}, // these are for other connections
+	{loginName, `registry|^server[_.]`, ""}, // these are for other connections
+	{loginName, `sasl[_.]*login[_.]*callback[_.]*handler[_.]*class$`, "sasl.login.callback.handler.class"},
+	{loginName, `oauthbearer[_.]*token[_.]*endpoint[_.]*url$`, "sasl.oauthbearer.token.endpoint.url"},
+	{loginName, `oauthbearer[\w.]*client[_.]*id$`, "sasl.oauthbearer.client.id"},
+	{loginName, `oauthbearer[\w.]*client[_.]*secret$`, "sasl.oauthbearer.client.secret"},
+	{loginName, `oauthbearer[_.]*scope$`, "sasl.oauthbearer.scope"},
+	{loginName, `oauthbearer[_.]*extensions$`, "sasl.oauthbearer.extensions"},
+	{loginName, `oauth`, ""}, // these are for the token endpoint
 	{loginName, `sasl[_.]*mechanisms?$`, "sasl.mechanism"},
 	{loginName, `jaas[_.]*config$`, "sasl.jaas.config"},
 	{loginName, `^kafka_apikey$`, "sasl.password"}, // IBM Event Streams

@@ -40,7 +40,9 @@ func (w *workload) readLogin(file string) error {
 	if bytes.Contains(content, []byte("="+placeholder)) {
 		return fmt.Errorf("replace each %s with the application's setting", placeholder)
 	}
-	outline, err := auth.ReadOutline(file, w.valueInPod)
+	outline, err := auth.ReadOutline(file, func(name string) (string, bool) {
+		return w.valueInPod(name), w.findLentVariable(name) != nil
+	})
 	if err != nil {
 		return err
 	}

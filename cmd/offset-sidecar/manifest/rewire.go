@@ -2,10 +2,12 @@ package manifest
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"go.yaml.in/yaml/v3"
 )
@@ -211,8 +213,7 @@ func (w *workload) noteWiring() {
 	}
 
 	if len(inFiles) > 0 {
-		w.ask("If the application reads these addresses, change them to %s manually:\n%s",
-			w.ClientAddr, listMentions(inFiles))
+		w.askToChangeFiles(inFiles)
 	}
 	if len(others) > 0 {
 		w.note("These addresses do not match --upstream, and are left alone. "+
@@ -221,6 +222,32 @@ func (w *workload) noteWiring() {
 	w.noteGuesses()
 	w.noteUncertainChanges()
 	w.noteSideEffects()
+}
+
+// askToChangeFiles asks for a change of the addresses in mounted files. It would cut off any pod that mounts the same
+// file and has no sidecar yet.
+func (w *workload) askToChangeFiles(addresses []*mention) {
+	var shared []string
+	for _, m := range addresses {
+		var users []string
+		for _, kind := range slices.Sorted(maps.Keys(workloadKinds)) {
+			for _, object := range w.findNearby(kind, byMount, m.setting.from.String()) {
+				users = append(users, kind+"/"+objectName(object))
+			}
+		}
+		if len(users) > 1 {
+			shared = append(shared, fmt.Sprintf("Do not change %s itself, because a pod without a sidecar would lose Kafka. "+
+				"It is mounted by %s.\n", m.setting.from, phrase.ShortList(users, " and ")))
+		}
+	}
+
+	if len(shared) == 0 {
+		w.ask("If the application reads these addresses, change them to %s manually, "+
+			"in a copy if other workloads mount the same file:\n%s", w.ClientAddr, listMentions(addresses))
+		return
+	}
+	w.ask("If the application reads these addresses, mount a copy of the file that has %s instead:\n%s%s",
+		w.ClientAddr, listMentions(addresses), strings.Join(slices.Compact(shared), ""))
 }
 
 // noteGuesses warns if the changed variables are only the most common names.

@@ -176,3 +176,15 @@ func TestFailOnWarningPrintsNoResult(t *testing.T) {
 	rewire(t, bare, "kafka:9092", flag).refuses("No broker address found")
 	rewire(t, client, "kafka:9092", flag, "--default-deny=none").refuses("endPort")
 }
+
+func TestSharedFileIsToBeCopied(t *testing.T) {
+	input := withMountedFile("bootstrap-servers: kafka:9092")
+	rewire(t, input, "kafka:9092").succeeds("change them to 127.0.0.1:19092 manually")
+
+	input += deployment("mail", "volumeMounts: [{name: v, mountPath: /etc/mail}]",
+		"volumes: [{name: v, projected: {sources: [{configMap: {name: c}}]}}]")
+	input += deployment("unrelated", "image: x", "volumes: [{name: v, secret: {secretName: c}}]")
+	rewire(t, input, "kafka:9092", "--name", "web").
+		succeeds("mount a copy", "Do not change the ConfigMap c itself", "Deployment/web", "Deployment/mail").
+		neverSays("Deployment/unrelated")
+}

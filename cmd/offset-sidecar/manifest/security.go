@@ -187,11 +187,7 @@ func (w *workload) suggestProperties() []string {
 	}
 	if usesSASL {
 		protocol = "SASL_" + protocol
-		required := []string{"sasl.mechanism"}
-		if properties["sasl.jaas.config"] == "" && properties["sasl.mechanism"] != "AWS_MSK_IAM" {
-			required = append(required, "sasl.username", "sasl.password")
-		}
-		for _, property := range required {
+		for _, property := range requiredForSASL(properties) {
 			properties[property] = cmp.Or(properties[property], placeholder)
 		}
 	}
@@ -216,6 +212,28 @@ func (w *workload) suggestProperties() []string {
 			"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider")
 	}
 	return lines
+}
+
+// requiredForSASL returns the properties that a login needs, given those that it has.
+func requiredForSASL(properties map[string]string) []string {
+	mechanism := strings.ToUpper(properties["sasl.mechanism"])
+	hasJAAS := properties["sasl.jaas.config"] != ""
+	hasHandler := properties["sasl.login.callback.handler.class"] != ""
+	switch {
+	case mechanism == "AWS_MSK_IAM", mechanism == "OAUTHBEARER" && hasHandler:
+		return nil
+	case mechanism == "OAUTHBEARER" && hasJAAS:
+		return []string{"sasl.oauthbearer.token.endpoint.url"}
+	case mechanism == "OAUTHBEARER":
+		return []string{
+			"sasl.oauthbearer.token.endpoint.url", "sasl.oauthbearer.client.id", "sasl.oauthbearer.client.secret",
+		}
+	case hasJAAS:
+		return []string{"sasl.mechanism"}
+	case mechanism == "GSSAPI":
+		return []string{"sasl.kerberos.keytab", "sasl.kerberos.principal"}
+	}
+	return []string{"sasl.mechanism", "sasl.username", "sasl.password"}
 }
 
 // mountPaths returns where the application mounts volumes that can hold certificates.

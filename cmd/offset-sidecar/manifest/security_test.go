@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -75,11 +76,7 @@ func TestSuggestedLoginReusesTheApplicationsVariables(t *testing.T) {
 	input := deployment("web", env("KAFKA_URL=kafka:9093", "KAFKA_SECURITY_PROTOCOL=SaslSsl",
 		"KAFKA_SASL_MECHANISM=ScramSha512", "KAFKA_SASL_JAAS_CONFIG", "KAFKA_SSL_TRUSTSTORE_CERTIFICATES",
 		"DB_PASSWORD", "OUT_KAFKA_URL=b:9093", "OUT_SECURITY_PROTOCOL=SASL_SSL", "OUT_SASL_JAAS_CONFIG"))
-	refusal := rewire(t, input, "kafka:9093").refuses()
-	var lines []string
-	for _, match := range regexp.MustCompile(`(?m)^    '?(.*?)'? \\$`).FindAllStringSubmatch(refusal.stderr, -1) {
-		lines = append(lines, match[1])
-	}
+	lines := suggestedLogin(t, input)
 
 	result := rewire(t, input, "kafka:9093", loginFlag(t, lines...)).
 		succeeds("shares the application's KAFKA_SASL_JAAS_CONFIG, KAFKA_SSL_TRUSTSTORE_CERTIFICATES.\n").
@@ -145,15 +142,20 @@ func TestSidecarStartsAfterTheContainerThatBuildsItsTrustStore(t *testing.T) {
 func TestLoginThatCannotWorkInThePodIsRefused(t *testing.T) {
 	input := deployment("web", env("PASSWORD", "CA_PATH"))
 	for line, want := range map[string]string{
-		"sasl.username=${env:NOT_DEFINED}": "defines the variable NOT_DEFINED",
-		"sasl.username=FILL_IN":            "replace each FILL_IN",
-		"config.providers=":                "add the lines config.providers=env",
-		"ssl.ca.location=/in/the/image":    "/in/the/image is neither on this machine",
-		"ssl.ca.location=${env:CA_PATH}":   "write the path itself",
-		"sasl.mechanism=SCRAM":             `"SCRAM" is not supported`,
-		"sasl.login.class=Custom":          "Custom, which is not supported",
-		"security.protocol=TLS":            "must be one of",
-		"sasl.username=":                   "the user name or password is missing",
+		"sasl.username=${env:NOT_DEFINED}":                             "defines the variable NOT_DEFINED",
+		"sasl.username=FILL_IN":                                        "replace each FILL_IN",
+		"config.providers=":                                            "add the lines config.providers=env",
+		"ssl.ca.location=/in/the/image":                                "/in/the/image is neither on this machine",
+		"ssl.ca.location=${env:CA_PATH}":                               "write the path itself",
+		"sasl.mechanism=SCRAM":                                         `"SCRAM" is not supported`,
+		"sasl.login.class=Custom":                                      "Custom, which is not supported",
+		"security.protocol=TLS":                                        "must be one of",
+		"sasl.mechanism=OAUTHBEARER":                                   "sasl.oauthbearer.token.endpoint.url is missing",
+		"sasl.mechanism=GSSAPI":                                        "needs a keytab",
+		"security.protocol=":                                           "security.protocol is missing",
+		"sasl.mechanism=AWS_MSK_IAM\nsasl.jaas.config=M required a=b;": "a is not supported for IAM",
+		"sasl.mechanism=OAUTHBEARER\nsasl.login.callback.handler.class=" + strimziHandler: "needs oauth.access.token",
+		"sasl.username=": "the user name or password is missing",
 	} {
 		login := loginFlag(t, providers, plainLogin, "sasl.password=${env:PASSWORD}", line)
 		rewire(t, input, "kafka:9092", login).refuses(want)
@@ -256,4 +258,42 @@ func TestSuggestedLoginAsksForMountedCertificates(t *testing.T) {
 	suggest("secret", sasl, "SSL_CERTIFICATE_LOCATION=/pki/b").says(key).neverSays(certificate)
 	suggest("secret", "SECURITY_PROTOCOL=SASL_PLAINTEXT").neverSays("location")
 	suggest("emptyDir", tls).neverSays("FILL_IN")
+}
+
+// suggestedLogin returns the lines of the properties file that 'manifest' suggests for an input.
+func suggestedLogin(t *testing.T, input string) (lines []string) {
+	refusal := rewire(t, input, "kafka:9093").refuses()
+	for _, match := range regexp.MustCompile(`(?m)^    '?(.*?)'? \\$`).FindAllStringSubmatch(refusal.stderr, -1) {
+		lines = append(lines, match[1])
+	}
+	return lines
+}
+
+const strimziHandler = "io.strimzi.kafka.oauth.client.JaasClientOauthLoginCallbackHandler"
+
+func TestSuggestedOAuthLoginGetsAllItsVariables(t *testing.T) {
+	const handler = "KAFKA_SASL_LOGIN_CALLBACK_HANDLER_CLASS="
+	for _, variables := range [][]string{
+		{handler + strimziHandler, "OAUTH_CLIENT_ID=web", "OAUTH_CLIENT_SECRET", "OAUTH_TOKEN_ENDPOINT_URI=https://a.test"},
+		{handler + strimziHandler, "KAFKA_SASL_JAAS_CONFIG", "OAUTH_CLIENT_SECRET"},
+		{"SASL_OAUTHBEARER_TOKEN_ENDPOINT_URL", "SASL_OAUTHBEARER_CLIENT_ID", "SASL_OAUTHBEARER_CLIENT_SECRET"},
+		{"SASL_OAUTHBEARER_TOKEN_ENDPOINT_URL=https://a.test", "SASL_JAAS_CONFIG", "SASL_OAUTHBEARER_EXTENSIONS"},
+	} {
+		common := []string{"KAFKA_URL=kafka:9093", "KAFKA_SECURITY_PROTOCOL=SASL_SSL", "SASL_MECHANISM=OAUTHBEARER"}
+		input := deployment("web", env(append(common, variables...)...))
+		result := rewire(t, input, "kafka:9093", loginFlag(t, suggestedLogin(t, input)...)).succeeds()
+
+		shared := result.fields("name", "initContainers", 0, "env")
+		for _, variable := range variables {
+			if name, _, _ := strings.Cut(variable, "="); !slices.Contains(shared, any(name)) {
+				t.Errorf("the sidecar lacks %s: it has %v", name, shared)
+			}
+		}
+	}
+}
+
+func TestAzureVariablesNeedNotBeSetOnThisMachine(t *testing.T) {
+	login := loginFlag(t, "security.protocol=SASL_SSL", "sasl.mechanism=OAUTHBEARER",
+		"sasl.login.callback.handler.class=WorkloadIdentityLoginCallbackHandler")
+	rewire(t, deployment("web", env("KAFKA_URL=kafka:9093")), "kafka:9093", login).succeeds()
 }

@@ -173,8 +173,7 @@ func (w *workload) mountedFiles(container *yaml.Node) (all []*setting) {
 		if named(items(container, "volumeMounts"), text(volume, "name")) == nil {
 			continue
 		}
-		for _, kind := range sourceKinds {
-			from := source{kind.kind, text(volume, kind.volume, kind.volumeName)}
+		for _, from := range sourcesOf(volume) {
 			data := dataOf(w.findSource(from))
 			for _, name := range slices.Sorted(maps.Keys(data)) {
 				file := &setting{kind: mountedFile, container: container, name: name, from: from}
@@ -184,6 +183,17 @@ func (w *workload) mountedFiles(container *yaml.Node) (all []*setting) {
 		}
 	}
 	return all
+}
+
+// sourcesOf returns the ConfigMaps and Secrets whose files are in a volume.
+func sourcesOf(volume *yaml.Node) (all []source) {
+	for _, kind := range sourceKinds {
+		all = append(all, source{kind.kind, text(volume, kind.volume, kind.volumeName)})
+		for _, projected := range items(volume, "projected", "sources") {
+			all = append(all, source{kind.kind, text(projected, kind.volume, "name")})
+		}
+	}
+	return filter(all, func(s source) bool { return s.name != "" })
 }
 
 // findVariable returns the variable with the given name, or nil.
