@@ -6,13 +6,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// producerFilter inspects only InitProducerId.
+// producerFilter inspects only DescribeProducers.
 type producerFilter struct{ Filter }
 
-func (producerFilter) Inspects(key kmsg.Key) bool { return key == kmsg.InitProducerID }
+func (producerFilter) Inspects(key kmsg.Key) bool { return key == kmsg.DescribeProducers }
 
 func TestFilteredProxyAdvertisesOnlyVersionsThatItCanInspect(t *testing.T) {
-	key := kmsg.InitProducerID
+	key := kmsg.DescribeProducers
 	readable := key.Request().MaxVersion()
 	upstream := &kmsg.ApiVersionsResponse{
 		ApiKeys: []kmsg.ApiVersionsResponseApiKey{{ApiKey: key.Int16(), MaxVersion: readable + 1}},

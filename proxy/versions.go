@@ -164,8 +164,7 @@ func (info versionInfo) relayedVersions(key int16, v versions) versions {
 	if r.maxVersion != 0 {
 		v.max = min(v.max, r.maxVersion)
 	}
-	isFiltered := info.filter != nil && info.filter.Inspects(kmsg.Key(key))
-	if isFiltered || (info.servesOffsetsTopic && topic.Concerns(key)) {
+	if info.mayDecode(key) {
 		v.max = min(v.max, kmsg.RequestForKey(key).MaxVersion())
 	}
 
@@ -177,6 +176,20 @@ func (info versionInfo) relayedVersions(key int16, v versions) versions {
 		v.min = 0
 	}
 	return v
+}
+
+// mayDecode reports whether the proxy may have to decode a request that it relays.
+func (info versionInfo) mayDecode(key int16) bool {
+	req := kmsg.RequestForKey(key)
+	if req == nil {
+		return false
+	}
+
+	r := routeOf(key)
+	_, hasTimeout := req.(kmsg.TimeoutRequest) // see adminTimeout
+	isFiltered := info.filter != nil && info.filter.Inspects(kmsg.Key(key))
+	return r.inspect != nil || r.txn || hasTimeout || isFiltered ||
+		(info.servesOffsetsTopic && topic.Concerns(key))
 }
 
 // servedVersions returns the range to advertise for an API that the sidecars serve themselves.

@@ -355,3 +355,24 @@ func TestBrokenApiVersionsIsAnError(t *testing.T) {
 		}
 	}
 }
+
+func TestRequestsThatMayBeDecodedAreNotAdvertisedInFutureVersions(t *testing.T) {
+	const future = 99
+	upstream := kafka43()
+	for i := range upstream.ApiKeys {
+		upstream.ApiKeys[i].MaxVersion = future
+	}
+	resp := versionsResponse(t, 4, versionInfo{upstream: upstream})
+
+	for _, key := range []kmsg.Key{
+		kmsg.DescribeConfigs, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs, kmsg.InitProducerID,
+		kmsg.AddPartitionsToTxn, kmsg.EndTxn, kmsg.CreateTopics, kmsg.DeleteRecords,
+	} {
+		if v, _ := rangeOf(resp, key.Int16()); v.max != key.Request().MaxVersion() {
+			t.Errorf("%s is advertised up to v%d", key.Name(), v.max)
+		}
+	}
+	if v, _ := rangeOf(resp, kmsg.DescribeProducers.Int16()); v.max != future {
+		t.Errorf("DescribeProducers is never decoded, but is advertised only up to v%d", v.max)
+	}
+}

@@ -94,7 +94,7 @@ func (t *Tracer) Open(node string) {
 	if t == nil {
 		return
 	}
-	res, err := newResource(t.config.Version, node, t.config.SharesEnvironment)
+	res, err := newResource(t.config.Version, node, t.config.Namespace, t.config.SharesEnvironment)
 	if err != nil {
 		t.config.Logger.Warn("ignoring invalid entries in OTEL_RESOURCE_ATTRIBUTES", "err", err)
 	}

@@ -39,7 +39,7 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 	groups := t.newMeter(sdkmetric.WithReader(exporter.groups))
 	t.addGroups(groups, exporter.Exporter.Temporality(sdkmetric.InstrumentKindObservableCounter))
 	// The provider of /metrics cannot be shared, because it is created before the node id is known.
-	res, _ := newResource(t.config.Version, node, t.config.SharesEnvironment) // Tracer.Open logs this error
+	res, _ := newResource(t.config.Version, node, t.config.Namespace, t.config.SharesEnvironment) // Tracer.Open logs this error
 	m := t.sidecarMeter(sdkmetric.WithResource(res), sdkmetric.WithReader(sdkmetric.NewPeriodicReader(exporter,
 		sdkmetric.WithMaxExportBatchSize(maxPointsPerExport), sdkmetric.WithProducer(exporter))))
 	if err := errors.Join(m.err, groups.err); err != nil {

@@ -1,6 +1,7 @@
 package tracing
 
 import (
+	"cmp"
 	"context"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -10,13 +11,13 @@ import (
 
 // newResource returns the OpenTelemetry resource that identifies this sidecar. The OTEL_ variables override its
 // attributes, except for those of the service if an application shares these variables.
-func newResource(version, node string, sharesEnvironment bool) (*resource.Resource, error) {
+func newResource(version, node, namespace string, sharesEnvironment bool) (*resource.Resource, error) {
 	service := resource.WithAttributes(
 		semconv.ServiceName("offset-sidecar"), semconv.ServiceVersion(version), semconv.ServiceInstanceID(node))
 
 	// Of two options, the later one wins.
 	options := []resource.Option{
-		resource.WithTelemetrySDK(), resource.WithHost(), resource.WithAttributes(podAttributes()...),
+		resource.WithTelemetrySDK(), resource.WithHost(), resource.WithAttributes(podAttributes(namespace)...),
 		service, resource.WithFromEnv(),
 	}
 	if sharesEnvironment {
@@ -25,12 +26,14 @@ func newResource(version, node string, sharesEnvironment bool) (*resource.Resour
 	return resource.New(context.Background(), options...)
 }
 
-// podAttributes returns what the variables of the Kubernetes manifests say about this pod.
-func podAttributes() (all []attribute.KeyValue) {
-	for variable, key := range map[string]attribute.Key{
-		"POD_NAME": semconv.K8SPodNameKey, "POD_NAMESPACE": semconv.K8SNamespaceNameKey, "NODE_NAME": semconv.K8SNodeNameKey,
+// podAttributes returns what --namespace and the variables of the Kubernetes manifests say about this pod.
+func podAttributes(namespace string) (all []attribute.KeyValue) {
+	for key, value := range map[attribute.Key]string{
+		semconv.K8SPodNameKey:       getenv("POD_NAME"),
+		semconv.K8SNamespaceNameKey: cmp.Or(getenv("POD_NAMESPACE"), namespace),
+		semconv.K8SNodeNameKey:      getenv("NODE_NAME"),
 	} {
-		if value := getenv(variable); value != "" {
+		if value != "" {
 			all = append(all, key.String(sanitizeUTF8(value)))
 		}
 	}

@@ -52,6 +52,7 @@ type Tracer struct {
 // protocol.
 type TracerConfig struct {
 	Version   string
+	Namespace string                  // in Kubernetes, or ""
 	APIName   func(key int16) string  // "Fetch" for 1, "" for a key without a name
 	ErrorName func(code int16) string // "NOT_COORDINATOR" for 16
 	// FrequentRatio is the sampling ratio for frequent requests. See [Tracer.Request].

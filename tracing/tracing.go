@@ -27,6 +27,7 @@ type Config struct {
 	ErrorName         func(code int16) string // "NOT_COORDINATOR" for 16
 	Cluster           string                  // the sidecar cluster's name, used as a label value
 	Families          []string                // the subset of Families to export
+	Namespace         string                  // as in TracerConfig
 	SharesEnvironment bool                    // as in TracerConfig
 	// BeforeCollect is called before each collection, to update gauges that are computed on demand. It may be nil.
 	BeforeCollect func()

@@ -70,8 +70,8 @@ func describedSize(d *kmsg.DescribeGroupsResponseGroup) int {
 	return n
 }
 
-// describe fills in a group's description. The protocol and member metadata are included only while the group is
-// Stable.
+// describe fills in a group's description. The protocol, and the members' metadata and assignments, are included only
+// while the group is Stable (KAFKA-21648).
 func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 	info := m.info()
 	d.State = info.state
@@ -84,13 +84,13 @@ func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 	for member := range m.eachMember() {
 		dm := kmsg.DescribeGroupsResponseGroupMember{
 			MemberID: member.id, InstanceID: member.instance, ClientID: member.clientID, ClientHost: member.clientHost,
-			ProtocolMetadata: []byte{}, MemberAssignment: member.assignment,
-		}
-		if dm.MemberAssignment == nil {
-			dm.MemberAssignment = []byte{}
+			ProtocolMetadata: []byte{}, MemberAssignment: []byte{},
 		}
 		if isStable {
 			dm.ProtocolMetadata = member.metadata
+		}
+		if isStable && member.assignment != nil {
+			dm.MemberAssignment = member.assignment
 		}
 		d.Members = append(d.Members, dm)
 	}

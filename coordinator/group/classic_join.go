@@ -82,6 +82,9 @@ func (c *classicGroup) join(s *State, j *joinRequest) {
 		}
 		s.dropPending(c, j.MemberID)
 		s.rejectOverLimit(j, "", limitGroupSize)
+
+		// The others may have been waiting only for this member (KAFKA-21362).
+		s.maybeCompleteJoin(c)
 	case j.MemberID == "":
 		s.joinNew(c, j)
 	default:

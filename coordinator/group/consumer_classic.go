@@ -164,10 +164,13 @@ func (g *consumerGroup) classicMember(id string, instance *string, generation in
 
 // sync responds to a SyncGroup request with the member's assignment (classicGroupSyncToConsumerGroup).
 func (g *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
+	// If the group was still classic at the member's join, it may have selected any of its protocols (KAFKA-21719).
+	isRequested := func(p protocol) bool { return !differs(req.Protocol, &p.name) }
+
 	m, code := g.classicMember(req.MemberID, req.InstanceID, req.Generation)
 	switch {
 	case code != 0:
-	case differs(req.ProtocolType, new(consumerType)) || differs(req.Protocol, &m.protocols[0].name):
+	case differs(req.ProtocolType, new(consumerType)) || !slices.ContainsFunc(m.protocols, isRequested):
 		code = errInconsistentProtocol
 	case g.assignmentEpoch > m.epoch && m.state != unrevokedPartitions:
 		// The targets have changed since its join. A member that must revoke partitions is always at an older epoch,

@@ -144,6 +144,13 @@ func (g *consumerGroup) updateMember(
 	epochBefore := g.epoch
 	resubscribed = g.noteSubscription(s, m, &p, reason)
 
+	// The assignors prefer partitions in a member's rack (KAFKA-20909).
+	changesRack := m != nil && m.instance != nil && stringOrEmpty(m.rack) != stringOrEmpty(p.rack)
+	if changesRack && g.epoch == epochBefore {
+		g.addCause(s, MetadataChanged, &p.identity, 0, reason)
+		g.bumpEpoch(s)
+	}
+
 	// A member that takes another's instance id replaces that member, so it must give up its own place.
 	if formerSelf := g.byID[p.id]; formerSelf != nil && formerSelf != m {
 		g.addCause(s, StaticReplaced, &formerSelf.identity, 0, nil)

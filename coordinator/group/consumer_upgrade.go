@@ -84,7 +84,10 @@ type upgradedMember struct {
 func (c *classicGroup) upgradeMember(m *member) (*upgradedMember, *rejection) {
 	metadata := kmsg.NewConsumerMemberMetadata()
 	assignment := kmsg.NewConsumerMemberAssignment()
-	err := metadata.ReadFrom(m.protocols[0].metadata)
+
+	// Some clients report the partitions that they own only for the protocol that needs them (KAFKA-21719).
+	selected := slices.IndexFunc(m.protocols, func(p protocol) bool { return p.name == c.protocolName() })
+	err := metadata.ReadFrom(m.protocols[max(selected, 0)].metadata)
 	if err == nil && len(m.assignment) > 0 {
 		err = assignment.ReadFrom(m.assignment)
 	}

@@ -199,6 +199,7 @@ func (o *oracle) differences(s *script, park time.Duration, ref reference, sidec
 		return nil, err
 	}
 	dropRepeatedAssignments(want, got)
+	want = withoutStaleAssignments(want)
 	return slices.DeleteFunc(compare(want, got), func(d difference) bool { return allowed(o.allowances, d.name(s.name)) }), nil
 }
 

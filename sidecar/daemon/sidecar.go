@@ -121,7 +121,7 @@ func (s *Sidecar) openTelemetry() (err error) {
 	s.telemetry, err = tracing.New(tracing.Config{
 		Version: s.config.Version, Cluster: s.config.Cluster, Families: s.config.MetricFamilies,
 		APIName: kmsg.NameForKey, ErrorName: errorName, BeforeCollect: s.updateGauges, Checks: s.eachCheck,
-		SharesEnvironment: s.config.Tracing.SharesEnvironment,
+		Namespace: s.config.Namespace, SharesEnvironment: s.config.Tracing.SharesEnvironment,
 	}, s.metrics)
 	if err != nil {
 		return err
@@ -129,6 +129,7 @@ func (s *Sidecar) openTelemetry() (err error) {
 	s.onClose(func() { _ = s.telemetry.Close() })
 	s.tracer = tracing.NewTracer(tracing.TracerConfig{
 		Version:           s.config.Version,
+		Namespace:         s.config.Namespace,
 		APIName:           kmsg.NameForKey,
 		ErrorName:         errorName,
 		FrequentRatio:     s.config.Tracing.DataRatio,

@@ -61,7 +61,8 @@ func TestBackfillJobSharesNothingWithProduction(t *testing.T) {
 	input := deployment("web", `env: [{name: KAFKA_BROKERS, value: "kafka:9092"},
 		  {name: GROUP, valueFrom: {fieldRef: {fieldPath: "metadata.labels['app']"}}}],
 		  ports: [{containerPort: 80, hostPort: 80}], livenessProbe: {tcpSocket: {port: 80}}`,
-		"initContainers: [{name: migrate}]", "subdomain: web", "affinity: {podAntiAffinity: {}}")
+		"initContainers: [{name: migrate}]", "subdomain: web", "schedulingGroup: {podGroupName: web}",
+		"affinity: {podAntiAffinity: {}}")
 	input = strings.ReplaceAll(input, "\t", "    ") + document("Service", "web", "spec: {selector: {app: web}}")
 
 	o := backfill(t, input, kafkaFlag, "--parts=4", "--workers=2", "--rate=50", "--join=peers").
@@ -69,7 +70,8 @@ func TestBackfillJobSharesNothingWithProduction(t *testing.T) {
 		jobHas("immutable: true", `"stop": 101`, "completions: 4", "parallelism: 2").
 		jobHas("- check", "--parts=4", "--rate=50").
 		jobHas("- run", "name: migrate", "name: web", "restartPolicy: Always").
-		jobLacks("app: web", "kind: Service", "Deployment", "hostPort", "livenessProbe", "subdomain", "AntiAffinity", "peers")
+		jobLacks("app: web", "kind: Service", "Deployment", "hostPort", "livenessProbe", "subdomain", "AntiAffinity",
+			"schedulingGroup", "peers")
 
 	want := "[map[name:KAFKA_BROKERS value:127.0.0.1:19092] map[name:GROUP value:web]]"
 	if got := o.job("spec", "template", "spec", "initContainers", 4, "env"); got != want {

@@ -18,7 +18,7 @@ var platformLabels = []string{
 
 // productionPodFields tie a pod to the workload's other pods, to its Service, or to its usual duration.
 var productionPodFields = []string{
-	"hostname", "subdomain", "readinessGates", "topologySpreadConstraints", "activeDeadlineSeconds",
+	"hostname", "subdomain", "readinessGates", "topologySpreadConstraints", "schedulingGroup", "activeDeadlineSeconds",
 }
 
 // productionContainerFields are dropped from the application's containers. To its probes, a consumer whose partitions
