@@ -55,10 +55,7 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 		history.Events = history.AllEvents()
 		history.Commits = []group.Commit{}
 		history.Releases = lag.WithoutWork(history.Releases)
-		s.respond(w, r, history, nil, func(w io.Writer) {
-			_ = WriteEvents(w, history.Events)
-			_ = WriteReleases(w, history.Releases)
-		})
+		s.respond(w, r, history, nil, func(w io.Writer) { _ = WriteChanges(w, history.Events, history.Releases) })
 		return
 	}
 	s.respond(w, r, history, nil, func(w io.Writer) {
@@ -74,17 +71,28 @@ func WriteHistory(w io.Writer, history *lag.CommitHistory) error {
 		return err
 	}
 	fmt.Fprintln(w)
-	return WriteEvents(w, history.Events)
+	return writeEvents(w, history.Events)
 }
 
-// WriteEvents writes a group's events as a table.
-func WriteEvents(w io.Writer, events []group.Event) error {
-	if len(events) == 0 {
+// WriteChanges writes a group's events and its releases, each as a table if there are any.
+func WriteChanges(w io.Writer, events []group.Event, releases []lag.Release) error {
+	switch {
+	case len(events)+len(releases) == 0:
 		_, err := fmt.Fprintln(w, "There are no matching events. A reset with another tool may show only in the commits: "+
 			"run 'groups history' without --events.")
 		return err
+	case len(events) == 0:
+		return writeReleases(w, releases)
 	}
 
+	if err := writeEvents(w, events); err != nil || len(releases) == 0 {
+		return err
+	}
+	fmt.Fprintln(w)
+	return writeReleases(w, releases)
+}
+
+func writeEvents(w io.Writer, events []group.Event) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	hasAuthors := slices.ContainsFunc(events, func(e group.Event) bool { return e.User != "" || e.Reason != "" })
 	fmt.Fprint(t, "REQUESTED\tACTION\tDETAILS")

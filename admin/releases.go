@@ -11,14 +11,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// WriteReleases writes a group's releases as a table after an empty line, and then their commands, or nothing if there are none.
-func WriteReleases(w io.Writer, releases []lag.Release) error {
-	if len(releases) == 0 {
-		return nil
-	}
-
+// writeReleases writes a group's releases as a table, and then their commands.
+func writeReleases(w io.Writer, releases []lag.Release) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "\nRELEASE\tFIRST JOINED\tLAST LEFT\tRECORDS\tPARTITIONS")
+	fmt.Fprintln(t, "RELEASE\tFIRST JOINED\tLAST LEFT\tRECORDS\tPARTITIONS")
 	for _, r := range releases {
 		joined := phrase.ExactTime(r.Joined)
 		if r.JoinedEarlier {

@@ -18,12 +18,22 @@ func TestReleasesSayWhereExecuteIsAFlag(t *testing.T) {
 	h.SuggestUndos(nil)
 
 	var out strings.Builder
-	if err := admin.WriteReleases(&out, h.Releases); err != nil {
+	if err := admin.WriteChanges(&out, nil, h.Releases); err != nil {
 		t.Fatal(err)
+	}
+	if !strings.HasPrefix(out.String(), "RELEASE") {
+		t.Errorf("without events, the releases do not come first:\n%s", &out)
 	}
 	place := regexp.MustCompile(`add --execute after ([\w-]+)`).FindStringSubmatch(out.String())
 	flags, _, _ := strings.Cut(h.Releases[0].Undo, " -- ")
 	if place == nil || !strings.Contains(flags, place[1]) {
 		t.Errorf("the table names no place for --execute among the flags:\n%s", &out)
+	}
+}
+
+func TestGroupWithoutChangesPointsToItsCommits(t *testing.T) {
+	var out strings.Builder
+	if err := admin.WriteChanges(&out, nil, nil); err != nil || !strings.Contains(out.String(), "without --events") {
+		t.Errorf("got %q, %v", &out, err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -142,7 +143,9 @@ func (a *troubledApp) runStep(step *report.Step, printed string) {
 				step.Line, code, pasted.Stderr.String())
 		}
 	}
-	values := map[string]string{"<PARTITION>": "1", "<OFFSET>": fmt.Sprint(a.badOffset + 1)}
+	values := map[string]string{
+		"<PARTITION>": "1", "<OFFSET>": fmt.Sprint(a.badOffset + 1), "<FILE>": filepath.Join(a.TempDir(), "bad.json"),
+	}
 	for _, placeholder := range step.Command.Placeholders {
 		for i := range args {
 			args[i] = strings.ReplaceAll(args[i], placeholder.Name, values[placeholder.Name])

@@ -10,13 +10,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
-// The steps past a bad record are: find it, pause its partition, skip it and resume. The operator has to fill in what
+// The steps past a bad record are: find it, pause its partition, save and skip it, and resume. The operator has to fill in what
 // is not known, so that no command skips a good record if it is pasted.
 
 var (
 	recordTopic     = phrase.NewPlaceholder("TOPIC", "the bad record's topic")
 	recordPartition = phrase.NewPlaceholder("PARTITION", "the bad record's partition")
 	offsetAfter     = phrase.NewPlaceholder("OFFSET", "the bad record's offset plus 1")
+	skippedFile     = phrase.NewPlaceholder("FILE", "a file for the skipped offsets, such as /tmp/bad.json")
 )
 
 // adviseOnBadRecord adds the steps for offsets at which a record may block the group, safest first.
@@ -58,8 +59,10 @@ func (r *Report) adviseOnSkip(suspects []*group.OffsetDescription, add adviceFun
 	if r.followsLiveSeeks() {
 		seek, stop = seek.With("--live"), ""
 	}
-	add("if it can never be processed, %spreview a skip to the offset after it", stop).with(seek.ForGroups(r.Group))
-	add("if the preview skips no good record, apply it").with(seek.With("--execute").ForGroups(r.Group))
+	add("if the consumer cannot be fixed soon, %spreview a skip to the offset after it", stop).with(seek.ForGroups(r.Group))
+
+	apply := seek.WithPlaceholder("--save", skippedFile).With("--reason", "bad-record", "--execute")
+	add("apply it, which also prints how to process the skipped records later").with(apply.ForGroups(r.Group))
 }
 
 // canPausePartition reports whether single partitions of the group can be paused.

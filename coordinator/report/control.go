@@ -169,8 +169,8 @@ func (r *Report) checkPauses(p *problems) {
 	if holding := r.Control.Holding; len(holding) > 0 && len(r.seeksIn(group.Withheld)) == 0 {
 		sentences = append(sentences, "The pause has not reached "+memberNames(holding)+" yet.")
 	}
-	if len(r.Members) == 0 {
-		sentences = append(sentences, "Kafka Streams applications wait outside a paused group.")
+	if r.Control.KeepsOut {
+		sentences = append(sentences, "Its framework cannot be paused as a member, so it waits outside the group.")
 	}
 	add := p.add(sentences[0], sentences[1:]...)
 	if removed := r.removedSince(r.Control.Pauses.Since()); len(removed) > 0 {

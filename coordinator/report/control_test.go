@@ -75,7 +75,10 @@ func TestPausesAndSeeksAreExplained(t *testing.T) {
 		}, "stalled", []string{"stalled on 1 of 2", "paused t-0", "--topic t:1"}, []string{"pause --topic t:0"}},
 		"paused without members or offsets": {func(r *Report, _ time.Time) {
 			r.State, r.Members, r.Offsets, r.Control = "Empty", nil, nil, &group.Control{Pauses: group.Pauses{all}}
-		}, "paused", []string{"paused all topics", "until it is resumed", "Kafka Streams"}, []string{"start the"}},
+		}, "paused", []string{"paused all topics", "until it is resumed"}, []string{"start the", "outside"}},
+		"its members are kept out": {func(r *Report, _ time.Time) {
+			r.State, r.Members, r.Control = "Empty", nil, &group.Control{Pauses: group.Pauses{all}, KeepsOut: true}
+		}, "paused", []string{"waits outside the group"}, nil},
 		"its only topic was resumed": {func(r *Report, _ time.Time) {
 			r.Offsets[0].Status = "paused"
 			r.Control = &group.Control{Pauses: group.Pauses{all, {Topic: "t", Partition: -1, Resumed: true}}}
@@ -106,4 +109,20 @@ func TestListShowsPauseBeforeNextScan(t *testing.T) {
 			t.Errorf("%+v: %s", test, e.Status)
 		}
 	}
+}
+
+func TestBackfillIsAdvisedOnlyForMoreThanAMinuteOfWork(t *testing.T) {
+	backlog := func(rates *health.Rates) func(*Report, time.Time) {
+		return func(r *Report, _ time.Time) {
+			r.Stuck = nil
+			r.Offsets[0].Lag = new(int64(5000))
+			r.Activity = &health.Activity{Backlog: true, Rates: rates}
+		}
+	}
+	advice := []string{"backfill"}
+	checkExplanations(t, map[string]explanationCase{
+		"slow":         {backlog(&health.Rates{Consumed: 10, Produced: 10}), "moving", advice, nil},
+		"fast":         {backlog(&health.Rates{Consumed: 500, Produced: 500}), "moving", []string{"has a backlog"}, advice},
+		"not measured": {backlog(nil), "moving", []string{"has a backlog"}, advice},
+	})
 }

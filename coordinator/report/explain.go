@@ -266,7 +266,7 @@ var ownerReasonText = map[string]string{
 	ReasonPassthrough: "--upstream-offsets passthrough applies to it",
 	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
 		"or under an older version",
-	ReasonMembers:  "consumers have joined it directly, or it was a streams group",
+	ReasonMembers:  "consumers have joined it there",
 	ReasonShare:    "it is a share group, which the sidecars cannot coordinate",
 	ReasonStreams:  "it is a streams group, which the sidecars cannot coordinate",
 	ReasonConsumer: "it used group.protocol=consumer upstream before a consumer joined through a sidecar",

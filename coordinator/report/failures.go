@@ -32,8 +32,15 @@ func (r *Report) checkFailures(p *problems) {
 	if r.Direct {
 		how = "been replaced at least " + formatTimes(worst.total) + ", as in a crash loop,"
 	}
-	r.adviseOnBadRecord(failing, p.add("Consumers have "+how+" without making progress.",
-		"The failure is at or after "+offsetNames(failing)+"."))
+	verdict := "Consumers have " + how + " without making progress."
+
+	// No consumer can reach a record from such an offset. checkDeletedRecords has the advice.
+	if i := slices.IndexFunc(failing, isBeforeLogStart); i >= 0 {
+		p.add(verdict, "Kafka has deleted "+offsetNames(failing[i:i+1])+", and a consumer with "+
+			"auto.offset.reset=none fails at such an offset.")
+		return
+	}
+	r.adviseOnBadRecord(failing, p.add(verdict, "The failure is at or after "+offsetNames(failing)+"."))
 }
 
 // checkFailedStarts reports members that come and go before the group's first commit, when no offset can be stuck.

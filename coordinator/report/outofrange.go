@@ -51,7 +51,10 @@ func (r *Report) checkDeletedRecords(p *problems) {
 		"%s, but the log now starts at %s.", partitionName(o), phrase.Thousands(o.Offset), phrase.Thousands(*o.Start)))
 
 	atRisk := slices.DeleteFunc(expired, func(o *group.OffsetDescription) bool { return !r.maySubscribeTo(o.Topic) })
-	isTroubled := func(o *group.OffsetDescription) bool { return health.StatusOf(o.Status) > health.StatusMoving }
+	failing, _ := r.failingPartitions()
+	isTroubled := func(o *group.OffsetDescription) bool {
+		return health.StatusOf(o.Status) > health.StatusMoving || slices.Contains(failing, o)
+	}
 	if slices.ContainsFunc(atRisk, isTroubled) {
 		// The advice for that trouble may be to start a consumer, so this step goes before all others.
 		worst := (*p)[0]

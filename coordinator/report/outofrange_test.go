@@ -36,3 +36,18 @@ func TestOutOfRangeOffsetsAreReported(t *testing.T) {
 		}
 	}
 }
+
+func TestCrashLoopAtAnExpiredOffsetIsNoBadRecord(t *testing.T) {
+	var report *Report
+	expire := func(r *Report) {
+		report = r
+		r.Offsets[0].Start = new(int64(20))
+	}
+	checkExplanations(t, map[string]explanationCase{"before it counts as stalled": {
+		withCauses(expire, group.MemberRestarted, group.MemberRestarted), "moving",
+		[]string{"Kafka has deleted offset 7 of t-0"}, []string{"groups peek", "bad record"},
+	}})
+	if len(report.Steps) == 0 || !strings.Contains(report.Steps[0].Line, "--to earliest") {
+		t.Errorf("the steps are %q, want a seek to the start first", report.NextSteps)
+	}
+}

@@ -47,10 +47,14 @@ func (r *Report) checkBacklog(p *problems) {
 		outlook = "is not catching up"
 	}
 	add := p.add("The group has a backlog"+r.rewindClause()+", and "+outlook+".", r.paceSummary(&worst))
-	r.adviseBackfill(add)
+
+	// Before the rates are known, the backlog may be gone within seconds.
+	if r.Activity.Rates != nil || r.Activity.CatchUpSeconds > 0 {
+		r.adviseBackfill(add)
+	}
 }
 
-// A backfill is not worth its effort for fewer records, or if the group catches up sooner.
+// A backfill is not worth its effort for fewer records, or if the group reads them sooner.
 const (
 	minBackfillRecords = 1000
 	minBackfillSeconds = 60
@@ -62,7 +66,11 @@ func (r *Report) adviseBackfill(add adviceFunc) {
 	for i := range r.Offsets {
 		unread += totalLag(&r.Offsets[i])
 	}
-	if unread >= minBackfillRecords && !r.catchesUpSoon() && !r.IsLimited() {
+	worthwhile := float64(minBackfillRecords)
+	if r.Activity != nil && r.Activity.Rates != nil {
+		worthwhile = max(worthwhile, minBackfillSeconds*r.Activity.Rates.Consumed)
+	}
+	if float64(unread) >= worthwhile && !r.catchesUpSoon() && !r.IsLimited() {
 		add("if the records' order does not matter, the group can read new ones first while extra workers " +
 			"backfill the rest; if each key must stay in order, stop the group and use 'backfill --by-key', " +
 			"which also spreads a hot partition: " + phrase.SeeHelp("backfill", "docs/guides/backfill.md"))

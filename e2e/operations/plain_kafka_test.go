@@ -163,7 +163,8 @@ func (k *plainKafka) runAdvice(t *testing.T, out string) {
 		}
 
 		// The advice for a seek starts with stopping the consumers, which this test still needs.
-		_, err := rig.TryCLI(t, strings.Fields(strings.Replace(command, "'<OFFSET>'", "21", 1))...)
+		blanks := strings.NewReplacer("'<OFFSET>'", "21", "'<FILE>'", t.TempDir()+"/bad.json")
+		_, err := rig.TryCLI(t, strings.Fields(blanks.Replace(command))...)
 		if err != nil && !strings.Contains(err.Error(), "1 blocked by active members") {
 			t.Error(err)
 		}

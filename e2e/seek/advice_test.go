@@ -5,6 +5,7 @@ package seek
 import (
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -86,7 +87,8 @@ func (in *incident) tryExplain(words string) (commands []string, err error) {
 	}
 
 	in.Log(diagnosis)
-	blanks := strings.NewReplacer("<PARTITION>", fmt.Sprint(badPartition), "<OFFSET>", fmt.Sprint(in.badOffset+1))
+	blanks := strings.NewReplacer("<PARTITION>", fmt.Sprint(badPartition), "<OFFSET>", fmt.Sprint(in.badOffset+1),
+		"<FILE>", filepath.Join(in.TempDir(), "bad.json"))
 	for _, step := range explained.Steps {
 		if step.Command != nil {
 			commands = append(commands, blanks.Replace(strings.Join(step.Command.Args[1:], " ")))

@@ -26,14 +26,45 @@ func Group(name string) string {
 	return Escape(name)
 }
 
-// ShortList joins the first five names with commas. If there are more, it appends lastSep (" and " or ", ")
-// followed by "N more".
+// ShortList joins the first five names with commas, and counts those that repeat. If there are more, it appends lastSep
+// (" and " or ", ") followed by "N more".
 func ShortList(names []string, lastSep string) string {
 	const maxNames = 5
-	if len(names) > maxNames {
-		return fmt.Sprintf("%s%s%d more", Escape(strings.Join(names[:maxNames], ", ")), lastSep, len(names)-maxNames)
+	text, omitted := joinCounted(names, maxNames)
+	if omitted > 0 {
+		return fmt.Sprintf("%s%s%d more", text, lastSep, omitted)
 	}
-	return Escape(strings.Join(names, ", "))
+	return text
+}
+
+// List is like ShortList, but leaves out no name.
+func List(names []string) string {
+	text, _ := joinCounted(names, len(names))
+	return text
+}
+
+// joinCounted joins up to limit different names, each once, and returns how many names it has left out.
+func joinCounted(names []string, limit int) (text string, omitted int) {
+	var shown []string
+	counts := map[string]int{}
+	for _, name := range names {
+		switch {
+		case counts[name] > 0:
+			counts[name]++
+		case len(shown) < limit:
+			counts[name] = 1
+			shown = append(shown, name)
+		default:
+			omitted++
+		}
+	}
+
+	for i, name := range shown {
+		if counts[name] > 1 {
+			shown[i] = fmt.Sprintf("%s (%d times)", name, counts[name])
+		}
+	}
+	return Escape(strings.Join(shown, ", ")), omitted
 }
 
 // SeeHelp says where to read more. It names a subcommand's help before a page of the manual or of the examples, because

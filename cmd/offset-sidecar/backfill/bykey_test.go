@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -230,6 +231,10 @@ func TestPlanByKeySaysWhatItGainsAndCostsAlsoForARunningGroup(t *testing.T) {
 		out := expectRun(t, args, 0, append(wants, "has members", "add --execute")...)
 		cmdtest.AssertLacks(t, out, "Order is given up")
 		cmdtest.AssertLacks(t, out, "refused")
+		if strings.Index(out, "has members") > strings.Index(out, "in silence") ||
+			strings.Index(out, "in silence") > strings.Index(out, "Speed-up") {
+			t.Errorf("want what to do, then the cautions, then the figures:\n%s", out)
+		}
 	}
 }
 
@@ -401,5 +406,19 @@ func TestBackfillsOfOtherPartitionsDoNotWaitForEachOther(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer lock.Close()
+	}
+}
+
+func TestPlanByKeyNamesTheWorkersThatWouldHelp(t *testing.T) {
+	const workers = 4
+	sample := &keySample{
+		records: 1200, offsets: 1200, byPart: []float64{300, 300, 300, 300},
+		byPartition: map[group.Partition]float64{{Index: 0}: 400, {Index: 1}: 400, {Index: 2}: 400},
+	}
+	p := &plan{request: &request{}, parts: make([]rangefile.Ranges, workers), sample: sample}
+	var out strings.Builder
+	p.printKeySplit(&out, workers)
+	if !strings.Contains(out.String(), "at least --workers 6.") {
+		t.Errorf("for three equal partitions and four workers, got:\n%s", &out)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"time"
@@ -187,21 +188,25 @@ func run(c *subcommand.Invocation, result *result) error {
 
 func (p *plan) printDryRun(c *subcommand.Invocation) error {
 	p.report(c)
+	fmt.Fprintln(c.Stdout, subcommand.DryRunNotice(len(p.parts) > 0 && len(p.objections) == 0))
+	return p.missing.err()
+}
+
+// printObstacles prints what the reader of a dry run must do before --execute, and adds it to the result.
+func (p *plan) printObstacles(w io.Writer) {
+	if slices.Contains(p.command, "--execute") {
+		fmt.Fprint(w, "--execute after -- is an argument of the application; put it before --.\n\n")
+	}
+	for _, objection := range p.result.Objections {
+		fmt.Fprintf(w, "--execute would be refused: %v.\n\n", objection)
+	}
 	if b := p.backlog; b != nil {
 		if err := p.conditionFor(b).CheckStopped(b.state); err != nil {
 			p.result.WaitsFor = err.Error()
-			phrase.Fprintf(c.Stdout, "At present, %v. %s. --execute waits up to %v for that, and then reads the offsets again.\n",
+			phrase.Fprintf(w, "At present, %v. %s. --execute waits up to %v for that, and then reads the offsets again.\n\n",
 				err, b.state.HowToStop(), p.wait)
 		}
 	}
-	for _, objection := range p.result.Objections {
-		fmt.Fprintf(c.Stdout, "--execute would be refused: %v.\n", objection)
-	}
-	if slices.Contains(p.command, "--execute") {
-		fmt.Fprintln(c.Stdout, "--execute after -- is an argument of the application; put it before --.")
-	}
-	fmt.Fprintln(c.Stdout, subcommand.DryRunNotice(len(p.parts) > 0 && len(p.objections) == 0))
-	return p.missing.err()
 }
 
 const firstNotice = "That was only a rehearsal. To process the rest, repeat the command without --first."

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 
@@ -84,12 +85,16 @@ func (p *plan) printKeySplit(w io.Writer, workers int) {
 		times(len(p.parts)), phrase.Thousands(s.megabytesOf(p.remaining.Count()*int64(len(p.parts)))))
 
 	canUseHalfTheWorkers := gain > float64(workers)/2
+	workersToDouble := int(math.Ceil(2 / s.largestPartition()))
 	switch {
 	case !canUseHalfTheWorkers:
 		fmt.Fprintln(w, "Most workers will be idle, because the keys are missing, too few or too uneven. "+
 			"If order can be given up, leave out --by-key: the split by offset spreads any records.")
+	case gainOverGroup < minGain && workersToDouble > workers:
+		fmt.Fprintf(w, "That gains little. Twice the speed of a consumer for each partition takes at least --workers %d.\n",
+			workersToDouble)
 	case gainOverGroup < minGain:
-		fmt.Fprintln(w, "That gains little. Raise --workers above the number of partitions.")
+		fmt.Fprintln(w, "That gains little, because the keys are uneven.")
 	}
 }
 
@@ -100,14 +105,18 @@ func times(n int) string {
 	return fmt.Sprintf("%d times", n)
 }
 
-// describeOrder returns the conditions of the order that a backfill by key keeps.
-func (p *plan) describeOrder() string {
-	text := "Each key's records in a partition are delivered in order, and a failure repeats some, in order.\n"
-	text += "The group must stay stopped. It moves only past what every part has finished, so starting it skips nothing.\n"
-	if p.options.AssumePaused {
-		text += "With --assume-paused, nothing checks that paused consumers have finished the records that they had fetched.\n"
+// printKeyCautions prints the conditions of the order that a backfill by key keeps. Only a dry run has all of them.
+func (p *plan) printKeyCautions(w io.Writer, isDryRun bool) {
+	if isDryRun {
+		fmt.Fprintln(w, tuning.KeyCautions)
+	} else {
+		fmt.Fprintln(w, "Interrupt this if the application ignores offsets below the highest that it has stored: "+
+			"it would lose records in silence.")
 	}
-	return text + tuning.KeyCautions
+	if p.options.AssumePaused {
+		fmt.Fprintln(w, "With --assume-paused, nothing checks that paused consumers have finished the records that they had fetched.")
+	}
+	fmt.Fprintln(w, "The group must stay stopped until it has been moved. A failure repeats some records, in order.")
 }
 
 // describeResult returns what a backfill by key that is done promises, on top of any other.

@@ -133,7 +133,8 @@ func refuseListener(host hostnet.Host, addr string) error {
 		"add --allow-listener if it takes its brokers from KAFKA_BOOTSTRAP_SERVERS", addr)
 }
 
-func (p *plan) print(w io.Writer) {
+// print prints the plan. Only a dry run has all cautions, because its reader can still act on them.
+func (p *plan) print(w io.Writer, isDryRun bool) {
 	left := p.result.Offsets
 	p.printExclusions(w)
 	switch {
@@ -146,11 +147,12 @@ func (p *plan) print(w io.Writer) {
 	}
 
 	workers := p.result.Workers
-	fmt.Fprintf(w, "Backfill of group %s: %s in %s, with %s.\n\n",
+	fmt.Fprintf(w, "Backfill of group %s: %s in %s, with %s.\n",
 		phrase.Group(p.group), offsets(left), phrase.Quantity(len(p.parts), "part"), phrase.Quantity(workers, "worker"))
-	order := p.options.DescribeDisorder()
+	p.printCautions(w, isDryRun)
+
+	fmt.Fprintln(w)
 	if p.options.ByKey {
-		order = p.describeOrder()
 		p.printKeySplit(w, workers)
 	} else {
 		p.printParts(w)
@@ -171,7 +173,10 @@ func (p *plan) print(w io.Writer) {
 	for _, objection := range p.result.Overruled {
 		fmt.Fprintf(w, "Overruled: %v.\n", objection)
 	}
-	fmt.Fprintf(w, cautions, order, strings.Join(settings.BootstrapEnvVars, ", "), p.options.DescribeLimit())
+	if isDryRun {
+		fmt.Fprintln(w, p.options.DescribeLimit())
+	}
+	fmt.Fprintln(w)
 }
 
 // printExclusions prints which offsets of the file or the backlog are not processed, and why.
@@ -194,12 +199,20 @@ func (p *plan) printExclusions(w io.Writer) {
 	}
 }
 
-const cautions = `%s
-The whole application runs in each worker, with its timers, servers and producers.
-Its TLS and SASL must be off, and it must take its brokers from one of %s.
-Otherwise it joins production's group, where a fixed group.instance.id even ends the real member.
-%s
+// printCautions prints what the application must be able to take.
+func (p *plan) printCautions(w io.Writer, isDryRun bool) {
+	if p.options.ByKey {
+		p.printKeyCautions(w, isDryRun)
+	} else {
+		fmt.Fprintln(w, p.options.DescribeDisorder())
+	}
+	if isDryRun {
+		fmt.Fprintf(w, cautions, strings.Join(settings.BootstrapEnvVars, ", "))
+	}
+}
 
+const cautions = `Each worker runs the whole application, with its timers, servers and producers. Its TLS and SASL must be off.
+It joins production's group unless it takes its brokers from one of %s.
 `
 
 func (p *plan) printParts(w io.Writer) {

@@ -59,7 +59,11 @@ func (p *plan) report(c *subcommand.Invocation) {
 			r.Parts[i].Ranges = ranges.ForOutput()
 		}
 	}
-	p.print(c.Stdout)
+	isDryRun := !c.Bool("execute")
+	if isDryRun {
+		p.printObstacles(c.Stdout)
+	}
+	p.print(c.Stdout, isDryRun)
 }
 
 // reportWork adds what the workers have done to the result.

@@ -60,8 +60,8 @@ func (w *waiter) wait() error {
 	}
 
 	for w.job.condition("Complete") == nil && w.job.condition("Failed") == nil {
-		w.printOnce(w.describeProgress())
 		pods, _ := w.podsOf(ctx, w.job) // after an error, the next round reads them
+		w.reportProgress(pods)
 		w.noteEnds(pods)
 		w.reportLostNodes(ctx, pods)
 		if !sleep.For(ctx, pollInterval) {
@@ -117,12 +117,6 @@ func (w *waiter) refresh(ctx context.Context) error {
 		w.job = &found[0]
 	}
 	return nil
-}
-
-func (w *waiter) describeProgress() string {
-	status := w.job.Status
-	return fmt.Sprintf("%d of %s done, %d running, %s.", status.Succeeded, phrase.Quantity(w.job.Spec.Completions, "part"),
-		status.Active, phrase.Quantity(status.Failed, "failed attempt"))
 }
 
 func (w *waiter) printOnce(text string) {

@@ -204,11 +204,34 @@ func TestPartThatHasLostItsNodeIsNamedWithTheTaint(t *testing.T) {
 			code := make(chan int)
 			go func() { code <- c.waitJob() }()
 			wait.For(t, "the taint is printed", func() bool {
-				return strings.Contains(c.out.String(), "kubectl taint nodes n1 "+outOfService)
+				return strings.Contains(c.out.String(), "kubectl taint nodes n1 "+outOfService+"\n")
 			})
 
 			c.set("job", "")
 			c.expect(<-code, 1, "was deleted")
+			c.expect(1, 1, outOfService+"-\n")
 		})
+	}
+}
+
+func TestPodThatDoesNotStartOrEndIsExplained(t *testing.T) {
+	const noImage = `"initContainerStatuses": [{"name": "app", "state": {"waiting": {"reason": "ImagePullBackOff", "message": "No tag"}}}]`
+	const noNode = `"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "No cpu"}]`
+	for _, test := range []struct{ metadata, status, progress, cause string }{
+		{"", `"phase": "Pending", ` + noImage, "0 running, 1 not started", "container app has ImagePullBackOff. No tag"},
+		{"", `"phase": "Pending", ` + noNode, "0 running, 1 not started", "no node (Unschedulable). No cpu"},
+		{`"deletionTimestamp": "2020-01-01T00:00:00Z",`, `"phase": "Running"`, "1 running", "although its node n1 is ready"},
+	} {
+		c := newCluster(t)
+		c.setJob(byKey, `"active": 1`)
+		c.setPod(test.metadata, test.status)
+		c.set("nodes", `{"metadata": {"name": "n1"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}`)
+		code := make(chan int)
+		go func() { code <- c.waitJob() }()
+		wait.For(t, test.cause+" is printed", func() bool { return strings.Contains(c.out.String(), test.cause) })
+
+		c.set("job", "")
+		c.expect(<-code, 1, test.progress)
+		cmdtest.AssertLacks(t, c.out.String(), "taint")
 	}
 }

@@ -49,7 +49,10 @@ type condition struct{ Type, Status, Reason, Message string }
 
 type containerStatus struct {
 	Name             string
-	State, LastState struct{ Terminated *termination }
+	State, LastState struct {
+		Terminated *termination
+		Waiting    struct{ Reason, Message string }
+	}
 }
 
 type termination struct {

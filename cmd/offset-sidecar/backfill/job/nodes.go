@@ -38,11 +38,20 @@ func (w *waiter) reportLostNodes(ctx context.Context, pods []object) {
 
 	for _, pod := range pods {
 		name := pod.Spec.NodeName
-		isDown := slices.ContainsFunc(nodes, func(n object) bool { return n.Metadata.Name == name && n.condition("Ready") == nil })
-		if isDown || isOverdue(pod) {
+		i := slices.IndexFunc(nodes, func(n object) bool { return n.Metadata.Name == name })
+		isUp := i >= 0 && nodes[i].condition("Ready") != nil
+		isDown := i >= 0 && !isUp
+		switch {
+		case isUp && isOverdue(pod):
+			// The taint would evict every pod of a working node.
+			w.printOnce(fmt.Sprintf("The Job waits for the deleted pod of part %s, which does not end, although its node %s "+
+				"is ready. Look for the cause in its events:\n  %s", pod.part(), name,
+				w.commandLine("describe", "pod", pod.Metadata.Name, "--namespace", w.job.Metadata.Namespace)))
+		case isDown || isOverdue(pod):
 			w.printOnce(fmt.Sprintf("Part %s has lost its node %s, and the Job waits for that, because the copy may still run "+
-				"there. Once you have made sure that the machine is off, this starts the part again elsewhere:\n  %s",
-				pod.part(), name, w.commandLine("taint", "nodes", name, outOfService)))
+				"there. Once you have made sure that the machine is off, this starts the part again elsewhere:\n  %s\n"+
+				"If the node comes back, remove that taint:\n  %s", pod.part(), name,
+				w.commandLine("taint", "nodes", name, outOfService), w.commandLine("taint", "nodes", name, outOfService+"-")))
 		}
 	}
 }

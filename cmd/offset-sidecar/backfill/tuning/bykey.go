@@ -7,7 +7,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 )
 
-// KeyCautions names the applications that must not use --by-key, and what production must do. Every plan prints it.
+// KeyCautions names the applications that must not use --by-key, and what production must do. A dry run prints it.
 const KeyCautions = `Do not use --by-key for an application that:
   - ignores offsets below the highest that it has stored. It would lose most records in silence, with exit code 0.
   - has state, an order or files that span the keys of a partition, as a sink that names files by offset does.

@@ -16,6 +16,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
+var suggestedWorkers = []string{"--workers", "4"}
+
 var seeBackfillHelp = phrase.SeeHelp("backfill", "docs/guides/backfill.md")
 
 // datedNote returns the note of a new range file. Its time distinguishes the file from an earlier one of that name.
@@ -57,30 +59,30 @@ func (t seekTarget) namesRecord(partitions int) bool {
 	return partitions == 1 && namesOffset
 }
 
-// warnOfBadRecord warns that a saved file ends with the record that the seek has got past. It reports whether the file
-// has anything else to backfill.
-func (s *savedSkips) warnOfBadRecord() (hasMore bool) {
+// noteBadRecord points out that a saved file ends with the record that the seek has got past. It reports whether the file
+// has nothing else.
+func (s *savedSkips) noteBadRecord() (isAlone bool) {
 	c := s.invocation
 	if !s.options.target.namesRecord(len(s.logs)) || s.added.Count() == 0 {
-		return true
+		return false
 	}
 
 	last := s.added[0].Stop - 1
 	name := phrase.Partition(s.added[0].Topic, s.added[0].Partition)
 	if s.file.Ranges.Count() == 1 {
-		phrase.Fprintf(c.Stdout, "That is only offset %d of %s. If that record is bad, there is nothing else to process.\n",
+		phrase.Fprintf(c.Stdout, "That is only offset %d of %s. If that record is bad, fix the application first.\n",
 			last, name)
-		return false
+		return true
 	}
 	bad := rangefile.Range{Topic: s.added[0].Topic, Partition: s.added[0].Partition, Start: last, Stop: last + 1}
-	phrase.Fprintf(c.Stdout, "If offset %d of %s is a bad record, give the backfill --leave-out %s.\n",
-		last, name, phrase.ShellQuote(bad.Argument()))
-	return true
+	phrase.Fprintf(c.Stdout, "If offset %d of %s is a bad record, and until the application is fixed, "+
+		"give the backfill --leave-out %s.\n", last, name, phrase.ShellQuote(bad.Argument()))
+	return false
 }
 
-// printBackfillCommand prints the command that processes the range file at path.
+// printBackfillCommand prints the command that processes the range file at path. split are the flags for its workers.
 func printBackfillCommand(
-	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, out io.Writer, path string,
+	ctx context.Context, c *subcommand.Invocation, client *sidecars.Client, out io.Writer, path string, split ...string,
 ) {
 	command := phrase.NewCommand("backfill", path)
 	if flags := upstreamFlags(ctx, c, client); flags != nil {
@@ -89,7 +91,7 @@ func printBackfillCommand(
 		command = command.WithPlaceholder("--upstream", suggest.BrokerPlaceholder)
 	}
 	application := phrase.Placeholder{Name: "COMMAND", Meaning: "the command that starts the application"}
-	command = command.With("--workers", "4").WithPlaceholder("--", application)
+	command = command.With(split...).WithPlaceholder("--", application)
 
 	phrase.Fprintf(out, "To plan their backfill, with the COMMAND that starts the application (%s):\n  %s\n",
 		seeBackfillHelp, c.AddNext("backfill", command))

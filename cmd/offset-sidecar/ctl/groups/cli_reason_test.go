@@ -91,7 +91,7 @@ func TestEventsNameTheCommandAndPointToOtherRewinds(t *testing.T) {
 		g := startSidecarForApps(t)
 		member := g.startApp("worker-7", 0)
 		g.awaitCommitted(4)
-		g.expect("history g --events", exit.OK, "no matching events.* without --events")
+		cmdtest.AssertLacks(t, g.expect("history g --events", exit.OK, "RELEASE"), "no matching events")
 
 		g.expect("undo g --to "+moment()+" --topic t:1 --live --execute", exit.OK)
 		out := g.expect("history g --events", exit.OK, `Z +undo +t-1 from 10 to 10`)

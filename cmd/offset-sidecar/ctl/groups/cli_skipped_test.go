@@ -115,7 +115,7 @@ func TestExportSkipsUnreadableGroup(t *testing.T) {
 	})
 }
 
-func TestSkipOffersNoBackfillOfTheBadRecord(t *testing.T) {
+func TestSkipOffersABackfillOfTheBadRecordOnceItCanBeProcessed(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		g := startIdleGroup(t)
@@ -123,8 +123,8 @@ func TestSkipOffersNoBackfillOfTheBadRecord(t *testing.T) {
 		cmdtest.AssertLacks(t, g.expect("seek g --topic t:0 --to +1", exit.OK), "backfill")
 
 		save := " --execute --save " + filepath.Join(t.TempDir(), "bad.json")
-		out := g.expect("seek g --topic t:0 --to 3"+save, exit.OK, "only offset 2 of t-0")
-		cmdtest.AssertLacks(t, out, "offset-sidecar backfill")
+		g.expect("seek g --topic t:0 --to 3"+save, exit.OK,
+			`only offset 2 of t-0.* fix the application first.\n.*\n +offset-sidecar backfill .*bad.json.* --workers 1`)
 		g.expect("seek g --topic t:0 --to 8"+save, exit.OK,
 			`If offset 7 of t-0 is a bad record, .* --leave-out t:0:7.\n.*\n +offset-sidecar backfill`)
 	})

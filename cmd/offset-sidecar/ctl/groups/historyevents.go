@@ -44,9 +44,7 @@ func showEvents(c *subcommand.Invocation, q *historyQuery, period historyPeriod)
 	}
 
 	var list eventList
-	table := func(w io.Writer) error {
-		return errors.Join(admin.WriteEvents(w, list.Events), admin.WriteReleases(w, list.Releases))
-	}
+	table := func(w io.Writer) error { return admin.WriteChanges(w, list.Events, list.Releases) }
 	rows := func(w *csv.Writer) { writeEventsCSV(w, &list) }
 	return remote.Show(c, fetch, &list, table, rows)
 }

@@ -2,7 +2,6 @@ package groups
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -54,19 +53,14 @@ func blockers(d *group.Description) []group.MemberName {
 }
 
 // memberNames lists the first few members for a message.
-func memberNames(all []group.MemberName) string {
-	var names []string
-	for _, m := range all {
-		names = append(names, m.String())
-	}
-	return phrase.ShortList(names, " and ")
-}
+func memberNames(all []group.MemberName) string { return phrase.ShortList(displayNames(all), " and ") }
 
 // allMemberNames is like memberNames, but leaves out no member.
-func allMemberNames(members []group.MemberName) string {
-	var names []string
+func allMemberNames(all []group.MemberName) string { return phrase.List(displayNames(all)) }
+
+func displayNames(members []group.MemberName) (names []string) {
 	for _, m := range members {
 		names = append(names, m.String())
 	}
-	return strings.Join(names, ", ")
+	return names
 }

@@ -189,6 +189,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 
 	out := p.invocation.Stdout
 	phrase.Fprintf(out, "Pausing %s %s.\n", p.describeScope(), p.until("groups resume"))
+	fmt.Fprintln(out, "Suspend any autoscaler that watches lag, and any probe that fails while a consumer has no partitions.")
 	p.result.Others = d.Control.Entries.Within(p.cmd.Targets)
 	p.printPauses("Other pauses apply there too, and end on their own terms:", p.result.Others)
 	p.warnAboutFramework(d, group.PauseAction)

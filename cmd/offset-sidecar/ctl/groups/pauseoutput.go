@@ -19,7 +19,7 @@ func (p *pauseChange) printResult(d *group.Description) {
 	what := strings.TrimSuffix(p.describeScope(), ",")
 	switch {
 	case p.cmd.Action == group.PauseAction:
-		phrase.Fprintf(out, "Paused %s. Its lag will grow, which can trigger an autoscaler.\n", what)
+		phrase.Fprintf(out, "Paused %s.\n", what)
 		if len(p.planned.Members) > 0 {
 			phrase.Fprintf(out, "The consumers may still be processing records that they have already fetched.\n")
 		}

@@ -176,7 +176,7 @@ func (q *rangeQuery) print(ctx context.Context, result *rangeResult, note string
 		phrase.Fprintf(c.Stderr, "The file has no ranges: Kafka has no records that were %s.\n", note)
 	} else {
 		phrase.Fprintf(c.Stderr, "The file has %s, %s.\n", describeRanges(file.Ranges), note)
-		printBackfillCommand(ctx, c, q.client, c.Stderr, "FILE")
+		printBackfillCommand(ctx, c, q.client, c.Stderr, "FILE", suggestedWorkers...)
 	}
 
 	if len(result.lost) > 0 {

@@ -88,6 +88,8 @@ type savedSkips struct {
 	added rangefile.Ranges
 	// earlier has the ranges that the file had before.
 	earlier rangefile.Ranges
+	// hasKeys is set if one of the added records is known to have a key.
+	hasKeys bool
 	// isNarrowed is set once dropCommitted has taken offsets out of the file.
 	isNarrowed bool
 }
@@ -167,6 +169,7 @@ func (s *savedSkips) warnOfKeys(ctx context.Context, k *remote.Kafka, ranges ran
 	var problem string
 	switch {
 	case search.Found != nil:
+		s.hasKeys = true
 		problem = fmt.Sprintf("%v, so a backfill of this file needs --any-order", search.Found)
 	case search.Unread > 0:
 		problem = fmt.Sprintf("%s of the records were not searched for keys. If one has a key, a backfill of this file "+
@@ -291,7 +294,15 @@ func (s *savedSkips) printNextStep(ctx context.Context) {
 		fmt.Fprintf(c.Stdout, "That file is in the container, so keep this copy:\n%s", s.file.Encode())
 	}
 
-	if hasRanges && s.warnOfBadRecord() {
-		printBackfillCommand(ctx, c, s.client, c.Stdout, s.options.save)
+	if !hasRanges {
+		return
 	}
+	split := suggestedWorkers
+	if s.noteBadRecord() {
+		split = []string{"--workers", "1"}
+		if s.hasKeys {
+			split = append(split, "--any-order")
+		}
+	}
+	printBackfillCommand(ctx, c, s.client, c.Stdout, s.options.save, split...)
 }
