@@ -78,7 +78,7 @@ func TestRootServesDashboardToBrowsersAndIndexToOthers(t *testing.T) {
 		}
 		size += len(part)
 		for _, other := range regexp.MustCompile(`(?m)^import .* from '(.*)'$`).FindAllStringSubmatch(part, -1) {
-			if preloaded[at] && !preloaded[other[1]] { // otherwise it costs an extra round trip
+			if preloaded[at] && !preloaded[strings.Replace(other[1], "./", "/dashboard/", 1)] { // otherwise it costs an extra round trip
 				t.Errorf("the HTML does not preload %s, which %s imports", other[1], at)
 			}
 		}

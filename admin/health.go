@@ -116,7 +116,7 @@ func Serve(health, admin net.Listener, probe Probe, logger *slog.Logger) *Server
 	if admin != nil {
 		s.feeds = []*feed{
 			{eventName: "sidecars", load: func(context.Context) (any, error) { return probe.Overview(), nil }},
-			{eventName: "groups", load: func(ctx context.Context) (any, error) { return probe.Groups(ctx) }},
+			{eventName: "groups", load: func(ctx context.Context) (any, error) { return inNaturalOrder(probe.Groups(ctx)) }},
 		}
 		s.adminServer = newServer(onlyLoopback(http.NewCrossOriginProtection().Handler(s.adminHandler())))
 		var cancel func()

@@ -1,9 +1,9 @@
 // The list of a group's releases, and of who paused, rewound or deleted it.
-import { el, muted } from '/dashboard/dom.js'
-import { command } from '/dashboard/command.js'
-import { foldOlder } from '/dashboard/events.js'
-import { capitalize, count, exactTime } from '/dashboard/format.js'
-import { eventText, releaseName } from '/dashboard/markers.js'
+import { el, muted } from './dom.js'
+import { command } from './command.js'
+import { foldOlder } from './events.js'
+import { capitalize, count, exactTime } from './format.js'
+import { eventText, releaseName } from './markers.js'
 
 const note = text => muted('div', text)
 const item = (className, when, ...children) => el('li', { className }, note(when), el('div', {}, ...children))

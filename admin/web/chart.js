@@ -1,6 +1,6 @@
 // Draws lag over time as an SVG chart. Fetching the data is up to the caller.
-import { setChildren, svgEl } from '/dashboard/dom.js'
-import { clock, compact, zone } from '/dashboard/format.js'
+import { setChildren, svgEl } from './dom.js'
+import { clock, compact, zone } from './format.js'
 
 const height = 190, top = 32, baseline = height - 24
 const minute = 60e3, hour = 60 * minute, day = 24 * hour

@@ -1,6 +1,6 @@
 // Renders shell commands with a copy button, alone or within advice.
-import { el, muted } from '/dashboard/dom.js'
-import { capitalize } from '/dashboard/format.js'
+import { el, muted } from './dom.js'
+import { capitalize } from './format.js'
 
 // topicFlag selects a topic, or one of its partitions. Only the sidecar quotes names: quoted is from its response.
 export const topicFlag = (quoted, topic, partition) =>

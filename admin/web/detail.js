@@ -1,12 +1,12 @@
 // The group detail view, which polls the sidecar for the open group.
-import { $, get, setChildren } from '/dashboard/dom.js'
-import { changeItems } from '/dashboard/changes.js'
-import { groupSections } from '/dashboard/group.js'
-import { openHistory, updateHistory } from '/dashboard/history.js'
-import { collapseRecords, configureRecords } from '/dashboard/records.js'
-import { groupStatus, keyNumbers, nextSteps, noReport, verdict } from '/dashboard/verdict.js'
+import { $, get, setChildren } from './dom.js'
+import { changeItems } from './changes.js'
+import { groupSections } from './group.js'
+import { openHistory, updateHistory } from './history.js'
+import { collapseRecords, configureRecords } from './records.js'
+import { groupStatus, keyNumbers, nextSteps, noReport, verdict } from './verdict.js'
 
-export { unpin } from '/dashboard/history.js'
+export { unpin } from './history.js'
 
 const pollInterval = 3000 // ms
 // The history is costly to read. It is polled slowly, and sooner if a release may have joined or left.
@@ -67,7 +67,9 @@ async function refreshHistory(group, generation) {
   if (Date.now() - history.at < (generation === history.generation ? historyInterval : minHistoryInterval)) return
   const current = Object.assign(history, { at: Date.now(), generation })
   const { status, data } = await get('history', { group, events: true })
-  Object.assign(current, data)
-  if (!data && status !== 404) current.generation = NaN // retry soon
-  if (current === history) render()
+  if (current !== history) return
+  // A response omits empty lists, so it replaces the last one as a whole.
+  if (data || status === 404) history = { ...data, at: current.at, generation }
+  if (!data) history.generation = NaN // retry soon, as before the group's first commit
+  render()
 }

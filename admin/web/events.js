@@ -1,7 +1,7 @@
 // Recent events: rebalances and rejected requests. Repeated ones collapse into one item.
-import { el } from '/dashboard/dom.js'
-import { groupLink } from '/dashboard/groups.js'
-import { capitalize, count, duration, sum, time } from '/dashboard/format.js'
+import { el } from './dom.js'
+import { groupLink } from './groups.js'
+import { capitalize, count, duration, sum, time } from './format.js'
 
 const maxItems = 5 // further ones are folded away
 

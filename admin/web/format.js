@@ -1,5 +1,5 @@
 // Formats numbers and times for display.
-import { el, setText } from '/dashboard/dom.js'
+import { el, setText } from './dom.js'
 
 // The first use of Intl takes longer than rendering the whole first view, so this formatter is created lazily.
 let compactFormat

@@ -1,10 +1,10 @@
 // The lower part of a group's page: partitions, members, recent events and the full explanation.
-import { el, muted } from '/dashboard/dom.js'
-import { step } from '/dashboard/command.js'
-import { rebalanceItems, rejectionItems } from '/dashboard/events.js'
-import { barWidth, count, duration, number, sum, time } from '/dashboard/format.js'
-import { recordsButton, recordsPanel } from '/dashboard/records.js'
-import { badge, rank, totalLag, worst } from '/dashboard/status.js'
+import { el, muted } from './dom.js'
+import { step } from './command.js'
+import { rebalanceItems, rejectionItems } from './events.js'
+import { barWidth, count, duration, number, sum, time } from './format.js'
+import { recordsButton, recordsPanel } from './records.js'
+import { badge, rank, totalLag, worst } from './status.js'
 
 const maxPartitions = 1000 // per topic
 const minBarScale = 100 // records, so that a lag of 1 does not fill its bar

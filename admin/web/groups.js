@@ -1,10 +1,10 @@
 // The headline and the group table, with filtering, sorting and paging.
-import { $, el, muted, setChildren, setText } from '/dashboard/dom.js'
-import { command } from '/dashboard/command.js'
-import { duration, number, rate, sum, time } from '/dashboard/format.js'
-import { pauseNotes } from '/dashboard/pauses.js'
-import { badge, causeOf, hasBacklog, label, meaningOf, pauseOf, rank, statuses, totalLag } from '/dashboard/status.js'
-import { sparkline } from '/dashboard/trend.js'
+import { $, el, muted, setChildren, setText } from './dom.js'
+import { command } from './command.js'
+import { duration, number, rate, sum, time } from './format.js'
+import { pauseNotes } from './pauses.js'
+import { badge, causeOf, hasBacklog, label, meaningOf, pauseOf, rank, statuses, totalLag } from './status.js'
+import { sparkline } from './trend.js'
 
 const pageSize = 25
 const rows = new Map() // by group id

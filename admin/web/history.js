@@ -1,10 +1,10 @@
 // A group's lag history, scrollable over thirty days. Only the visible range is fetched, in chunks of one zoom span.
-import { $, el, get, setChildren, setText } from '/dashboard/dom.js'
-import { drawChart } from '/dashboard/chart.js'
-import { topicFlag } from '/dashboard/command.js'
-import { legend, markersOf } from '/dashboard/markers.js'
-import { showPoint } from '/dashboard/point.js'
-import { ago, count, duration, exactTime, number, sum, zoneOffset } from '/dashboard/format.js'
+import { $, el, get, setChildren, setText } from './dom.js'
+import { drawChart } from './chart.js'
+import { topicFlag } from './command.js'
+import { legend, markersOf } from './markers.js'
+import { showPoint } from './point.js'
+import { ago, count, duration, exactTime, number, sum, zoneOffset } from './format.js'
 
 const minute = 60e3, hour = 60 * minute, day = 24 * hour, maxAge = 30 * day
 const zooms = {

@@ -1,8 +1,8 @@
 // The markers of a group's chart: crashes, rebalances, releases, and operators' changes.
-import { markerKinds } from '/dashboard/chart.js'
-import { isCrash } from '/dashboard/events.js'
-import { exactTime, number } from '/dashboard/format.js'
-import { authorText, exceptText, limitText, scopeText, shortList, targetName, untilText } from '/dashboard/pauses.js'
+import { markerKinds } from './chart.js'
+import { isCrash } from './events.js'
+import { exactTime, number } from './format.js'
+import { authorText, exceptText, limitText, scopeText, shortList, targetName, untilText } from './pauses.js'
 
 const scanDelay = 15e3 // ms within which a lost member is usually noticed
 
@@ -21,9 +21,9 @@ export function eventText(e) {
 export const releaseName = r =>
   (r.source === 'revision' ? 'revision ' + r.name : `client id "${r.name}"`) + (r.includes_others ? ' and others' : '')
 
-function marker(time, kind, text) {
+function marker(time, kind, text, name = kind) {
   const at = +new Date(time)
-  return { at, kind, text: `${markerKinds[kind].symbol} ${exactTime(at)}: ${text}` }
+  return { at, kind, name, text: `${markerKinds[kind].symbol} ${exactTime(at)}: ${text}` }
 }
 
 // restartMarkers marks the lost members that no rebalance explains: a consumer can restart in place without one.
@@ -41,9 +41,9 @@ export const markersOf = report => [
     .map(r => marker(r.ended, isCrash(r) ? 'crash' : 'rebalance', r.because || 'cause unknown')),
   ...restartMarkers(report),
   ...(report.releases ?? []).flatMap(releaseMarkers),
-  ...(report.events ?? []).filter(e => e.action in markerKinds).map(e => marker(e.at, e.action, eventText(e))),
+  ...(report.events ?? []).filter(e => e.action in markerKinds).map(e => marker(e.at, e.action, eventText(e), e.command)),
 ]
 
 // legend explains the symbols of the given markers.
 export const legend = markers =>
-  [...new Set(markers.map(m => m.kind))].map(kind => ` · ${markerKinds[kind].symbol}\u00a0${kind}`).join('')
+  [...new Set(markers.map(m => ` · ${markerKinds[m.kind].symbol}\u00a0${m.name}`))].join('')

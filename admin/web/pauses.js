@@ -1,5 +1,5 @@
 // Words for pauses, and for the targets and authors of other changes.
-import { exactTime, number } from '/dashboard/format.js'
+import { exactTime, number } from './format.js'
 
 const maxNames = 5
 

@@ -1,7 +1,7 @@
 // Shows a group's offsets at a point in time, and the command that resets the group to them.
-import { $, el, muted, setChildren } from '/dashboard/dom.js'
-import { command } from '/dashboard/command.js'
-import { ago, count, exactTime, number } from '/dashboard/format.js'
+import { $, el, muted, setChildren } from './dom.js'
+import { command } from './command.js'
+import { ago, count, exactTime, number } from './format.js'
 
 const maxPartitions = 200
 

@@ -1,7 +1,7 @@
 // The next records of a partition, which are fetched only on request. Their contents only ever become text nodes.
-import { el, get, muted } from '/dashboard/dom.js'
-import { command, topicFlag } from '/dashboard/command.js'
-import { count, exactTime } from '/dashboard/format.js'
+import { el, get, muted } from './dom.js'
+import { command, topicFlag } from './command.js'
+import { count, exactTime } from './format.js'
 
 const expanded = new Map() // by keyOf: {records, next, end, message}, where next is the offset of the next page
 let overview // the latest 'sidecars' event

@@ -1,7 +1,7 @@
 // The header: the health of the sidecars, the upstream cluster and mirroring, and its expandable details.
-import { $, el, setChildren, setText } from '/dashboard/dom.js'
-import { command } from '/dashboard/command.js'
-import { capitalize, count, number } from '/dashboard/format.js'
+import { $, el, setChildren, setText } from './dom.js'
+import { command } from './command.js'
+import { capitalize, count, number } from './format.js'
 
 const maxCards = 12
 
@@ -70,7 +70,7 @@ export function showSidecars(overview, list) {
   setChildren($('summary'), checks.map(([className, text]) => el('span', { className }, text)))
   const problem = upstream.error || upstream.warning
   setChildren($('upstream'),
-    problem ? [`${capitalize(problem)}. To diagnose it, run`, command('offset-sidecar doctor')] : [])
+    problem ? [`${capitalize(problem)}. To diagnose it, run`, command(overview.doctor_command)] : [])
   setChildren($('cluster-details'), [
     `Sidecars: ${overview.summary}`,
     `Upstream cluster: ${count(upstream.brokers.length, 'broker')}, at ${upstream.seeds.join(', ')}`,

@@ -1,7 +1,7 @@
 // The statuses of groups and partitions, and their causes.
-import { el } from '/dashboard/dom.js'
-import { capitalize, count, duration, number } from '/dashboard/format.js'
-import statuses from '/dashboard/statuses.js' // generated from the table in package health
+import { el } from './dom.js'
+import { capitalize, count, duration, number } from './format.js'
+import statuses from './statuses.js' // generated from the table in package health
 
 // statuses are listed worst first. Only the unhealthy ones have wording for the headline.
 export { statuses }

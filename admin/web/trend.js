@@ -1,6 +1,6 @@
 // Draws a group's recent lag as a sparkline.
-import { svgEl } from '/dashboard/dom.js'
-import { number } from '/dashboard/format.js'
+import { svgEl } from './dom.js'
+import { number } from './format.js'
 
 const width = 96, height = 24
 const minScaleSeconds = 30 // of produced records, so that the lag between two commits looks flat

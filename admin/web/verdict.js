@@ -1,9 +1,9 @@
 // The top of a group's page: the verdict, the next steps and the key numbers.
-import { el } from '/dashboard/dom.js'
-import { step } from '/dashboard/command.js'
-import { capitalize, duration, number, rate, sum, time } from '/dashboard/format.js'
-import { pauseNotes } from '/dashboard/pauses.js'
-import { badge, totalLag } from '/dashboard/status.js'
+import { el } from './dom.js'
+import { step } from './command.js'
+import { capitalize, duration, number, rate, sum, time } from './format.js'
+import { pauseNotes } from './pauses.js'
+import { badge, totalLag } from './status.js'
 
 // groupStatus renders a report's status and how long it has lasted.
 export function groupStatus(g) {

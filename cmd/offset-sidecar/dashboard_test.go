@@ -50,6 +50,7 @@ func TestDashboardOffersRecordsOnlyWithoutClientACLs(t *testing.T) {
 			resp.Body.Close()
 			want := fmt.Sprintf(`"peek_allowed":%t,"peek_command":"offset-sidecar groups peek --bootstrap %s --admin %s"`,
 				mode == "off", s.Addr(), s.Status().Admin)
+			want += fmt.Sprintf(`,"doctor_command":"offset-sidecar doctor --admin %s"`, s.Status().Admin)
 			if !strings.Contains(lines.Text(), want) {
 				t.Errorf("got %s, want %s", lines.Text(), want)
 			}

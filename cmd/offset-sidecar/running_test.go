@@ -60,10 +60,10 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 			"groups seek invoices --topic t:9 --to 1": "partition t-9 does not exist at --bootstrap " + s.Addr() + ": the topic has 4 partitions\n",
 			"groups seek invoices --topic t,u --to 1": "--topic \"t,u\" must name a single topic",
 			"groups history invoices --topic t-1":     "for partition 1 of topic t, use --topic t:1\n",
-			"groups history invocies":                 `there is no such group with commits in the sidecars: "invocies"; did you mean invoices? No history`,
-			"groups history reader":                   `: group "reader" has no commits in the sidecars. No history`,
-			"groups undo reader --to 0s":              `: group "reader" has no commits in the sidecars. No history`,
-			"groups undo invocies --to 0s":            `there is no such group with commits in the sidecars: "invocies"; did you mean invoices? No history`,
+			"groups history invocies":                 `there is no such group with commits in the sidecars: "invocies"; did you mean invoices?`,
+			"groups history reader":                   `: group "reader" has no commits in the sidecars.`,
+			"groups undo reader --to 0s":              `: group "reader" has no commits in the sidecars.`,
+			"groups undo invocies --to 0s":            `there is no such group with commits in the sidecars: "invocies"; did you mean invoices?`,
 		} {
 			if _, out, stderr := call(t, env, strings.Fields(args)...); !strings.Contains(out+stderr, want) {
 				t.Errorf("%s: no %q in\n%s%s", args, want, out, stderr)

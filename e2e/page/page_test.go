@@ -126,7 +126,7 @@ func lagHistory(now, since, until time.Time, step time.Duration) *lag.History {
 
 // overview is the dashboard's "sidecars" event for a healthy cluster.
 const overview = `{"summary": "3 voters, in sync, active is this sidecar, f8509b2c", "version": "1.0.0", "cluster": "orders", "listen": "127.0.0.1:19092",
-	"peek_allowed": true, "peek_command": "offset-sidecar groups peek",
+	"peek_allowed": true, "peek_command": "offset-sidecar groups peek", "doctor_command": "offset-sidecar doctor",
 	"upstream": {"seeds": ["kafka-1:9092", "kafka-2:9092"], "brokers": [{"id": 1}, {"id": 2}, {"id": 3}], "offsets": "up to date"},
 	"members": [{"id": "f8509b2c-0000", "self": true, "active": true, "role": "voter", "state": "alive", "in_sync": true, "version": "1.0.0", "machine": "node-1"},
 		{"id": "0aa1b3c4-0000", "role": "voter", "state": "alive", "in_sync": true, "version": "1.0.0", "machine": "node-2"},

@@ -335,12 +335,15 @@ func (s *Sidecar) commitHistory(ctx context.Context, id string) (*lag.CommitHist
 		return nil, err
 	}
 	if len(history.Commits) == 0 {
-		const note = "No history is kept while the upstream cluster owns a group"
+		note := ""
+		if history.Upstream {
+			note = " No history is kept while the upstream cluster stores a group's offsets."
+		}
 		names := s.groupNames(ctx)
 		if slices.Contains(names, id) {
-			return nil, noGroupDataError(fmt.Sprintf("group %q has no commits in the sidecars. %s", id, note))
+			return nil, noGroupDataError(fmt.Sprintf("group %q has no commits in the sidecars.%s", id, note))
 		}
-		return nil, fmt.Errorf("%w with commits in the sidecars: %q%s %s",
+		return nil, fmt.Errorf("%w with commits in the sidecars: %q%s%s",
 			admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, names), "."), note)
 	}
 	history.SuggestUndos(undoFlags(s.Addr(), addrOf(s.adminListener)))

@@ -224,9 +224,10 @@ func (s *Sidecar) addUpstreamProblems(up *status.Upstream, active bool) {
 // overview is what the dashboard knows about this sidecar.
 type overview struct {
 	status.Sidecar
-	PeekAllowed bool   `json:"peek_allowed"`       // /peek serves records
-	PeekCommand string `json:"peek_command"`       // without its arguments
-	UTCOffset   int    `json:"utc_offset_seconds"` // of the zone in which the dashboard shows times
+	PeekAllowed   bool   `json:"peek_allowed"`       // /peek serves records
+	PeekCommand   string `json:"peek_command"`       // without its arguments
+	DoctorCommand string `json:"doctor_command"`     // checks this sidecar
+	UTCOffset     int    `json:"utc_offset_seconds"` // of the zone in which the dashboard shows times
 }
 
 // dashboardStatus returns the status without its constantly changing fields, because the dashboard is notified of every
@@ -247,10 +248,11 @@ func (s *Sidecar) dashboardStatus() overview {
 
 	_, utcOffset := time.Now().Zone()
 	return overview{
-		UTCOffset:   utcOffset,
-		Sidecar:     status,
-		PeekAllowed: !s.config.Proxy.CheckACLs,
-		PeekCommand: s.address().Peek().String(),
+		UTCOffset:     utcOffset,
+		Sidecar:       status,
+		PeekAllowed:   !s.config.Proxy.CheckACLs,
+		PeekCommand:   s.address().Peek().String(),
+		DoctorCommand: phrase.NewCommand("doctor").With(s.address().Admin...).String(),
 	}
 }
 
