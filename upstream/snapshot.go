@@ -1,12 +1,15 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -220,18 +223,11 @@ func (c *Client) listOffsets(
 	ctx context.Context, leader int32, query boundsQuery, timestamp int64,
 ) (found map[topicPartition]api.FirstRecord, retry bool) {
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID = -1
-	index := map[string]int{}
-	for tp := range query {
-		i, ok := index[tp.topic]
-		if !ok {
-			i, index[tp.topic] = len(req.Topics), len(req.Topics)
-			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: tp.topic})
-		}
-		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp = tp.partition, timestamp
-		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
+	byTopic := func(a, b topicPartition) int { return cmp.Compare(a.topic, b.topic) }
+	for _, p := range slices.SortedFunc(maps.Keys(query), byTopic) {
+		listoffsets.Add(req, p.topic, p.partition, timestamp)
 	}
+
 	// kgo can outlast the context while it connects.
 	responses := make(chan kmsg.Response, 1)
 	go func() {

@@ -322,3 +322,6 @@ func (o *OffsetDescription) SetStart(start int64) {
 		o.Offset = start
 	}
 }
+
+// TopicPartition returns the partition that the offset is in.
+func (o *OffsetDescription) TopicPartition() Partition { return Partition{o.Topic, o.Partition} }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -30,17 +31,9 @@ const (
 func ListOffsets(ctx context.Context, upstream api.Requester, timestamps map[TopicPartition]int64,
 	isolation int8) (map[TopicPartition]int64, error) {
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID = -1
 	req.IsolationLevel = isolation
 	for _, p := range slices.SortedFunc(maps.Keys(timestamps), TopicPartition.compare) {
-		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != p.Topic {
-			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: p.Topic})
-		}
-		one := kmsg.NewListOffsetsRequestTopicPartition()
-		one.Partition = p.Partition
-		one.Timestamp = timestamps[p]
-		t := &req.Topics[len(req.Topics)-1]
-		t.Partitions = append(t.Partitions, one)
+		listoffsets.Add(req, p.Topic, p.Partition, timestamps[p])
 	}
 	if len(req.Topics) == 0 {
 		return nil, nil

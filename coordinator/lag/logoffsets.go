@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -145,17 +146,10 @@ func (s *Scanner) listOffsets(ctx context.Context, topics []string, timestamp in
 	}
 
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID = -1
 	for _, name := range topics {
-		t := kmsg.NewListOffsetsRequestTopic()
-		t.Topic = name
 		for partition := range s.logs[name] {
-			p := kmsg.NewListOffsetsRequestTopicPartition()
-			p.Partition = int32(partition)
-			p.Timestamp = timestamp
-			t.Partitions = append(t.Partitions, p)
+			listoffsets.Add(req, name, int32(partition), timestamp)
 		}
-		req.Topics = append(req.Topics, t)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, listOffsetsTimeout)

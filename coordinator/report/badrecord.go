@@ -96,9 +96,9 @@ func (r *Report) peekCommand(suspects []*group.OffsetDescription) phrase.Command
 // pausedSuspects returns the paused partitions whose next record may be bad: those that were paused by number or had
 // stalled, unless a seek has moved them since.
 func (r *Report) pausedSuspects() (suspects []*group.OffsetDescription) {
-	stalledAt := map[partitionKey]lag.Stuck{}
+	stalledAt := map[group.Partition]lag.Stuck{}
 	for _, s := range r.Stalls {
-		stalledAt[partitionKey{s.Topic, s.Partition}] = s
+		stalledAt[group.Partition{Topic: s.Topic, Index: s.Partition}] = s
 	}
 
 	for i := range r.Offsets {
@@ -108,7 +108,7 @@ func (r *Report) pausedSuspects() (suspects []*group.OffsetDescription) {
 		if rule == nil || rule.AwaitsOffset || isCaughtUp || r.wasSought(o, rule) {
 			continue
 		}
-		stall, hasStalled := stalledAt[partitionKey{o.Topic, o.Partition}]
+		stall, hasStalled := stalledAt[o.TopicPartition()]
 		if rule.Partition != group.AllPartitions || hasStalled && stall.Offset == o.Offset {
 			suspects = append(suspects, o)
 		}

@@ -102,14 +102,14 @@ func explainRebalances(all []group.Rebalance) {
 
 // AddUncommittedPartitions adds the assigned partitions that have no committed offset to r.Offsets, with offset -1.
 func (r *Report) AddUncommittedPartitions() {
-	committed := map[partitionKey]bool{}
+	committed := map[group.Partition]bool{}
 	for _, o := range r.Offsets {
-		committed[partitionKey{o.Topic, o.Partition}] = true
+		committed[o.TopicPartition()] = true
 	}
 	for _, m := range r.Members {
 		for _, t := range m.Partitions {
 			for _, p := range t.Partitions {
-				if !committed[partitionKey{t.Topic, p}] {
+				if !committed[group.Partition{Topic: t.Topic, Index: p}] {
 					r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: t.Topic, Partition: p, Offset: -1})
 				}
 			}

@@ -177,22 +177,16 @@ func (r *Report) AddStalls(scan *lag.Snapshot) {
 
 // addAge adds the age of the first unread record in each partition.
 func (r *Report) addAge(g *health.Group) {
-	ages := map[partitionKey]float64{}
+	ages := map[group.Partition]float64{}
 	for _, t := range g.Topics {
 		for _, p := range t.Partitions {
-			ages[partitionKey{t.Name, p.Partition}] = p.Seconds
+			ages[group.Partition{Topic: t.Name, Index: p.Partition}] = p.Seconds
 		}
 	}
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
-		if age, known := ages[partitionKey{o.Topic, o.Partition}]; known && !math.IsNaN(age) {
+		if age, known := ages[o.TopicPartition()]; known && !math.IsNaN(age) {
 			o.Behind = &age
 		}
 	}
-}
-
-// partitionKey identifies a partition.
-type partitionKey struct {
-	topic     string
-	partition int32
 }

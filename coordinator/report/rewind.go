@@ -18,14 +18,14 @@ func (r *Report) rewindClause() string {
 		moves = append(moves, r.Events[i].Moves...)
 	}
 
-	offsets := map[partitionKey]int64{}
+	offsets := map[group.Partition]int64{}
 	for _, o := range r.Offsets {
-		offsets[partitionKey{o.Topic, o.Partition}] = o.Offset
+		offsets[o.TopicPartition()] = o.Offset
 	}
 
 	var last int64
 	for _, move := range moves {
-		offset, exists := offsets[partitionKey{move.Topic, move.Partition}]
+		offset, exists := offsets[group.Partition{Topic: move.Topic, Index: move.Partition}]
 		if exists && move.To <= offset && offset < move.From {
 			last = max(last, move.Written)
 		}

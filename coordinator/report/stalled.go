@@ -38,14 +38,14 @@ func (r *Report) skippedRecord(cmd *group.Command) (from group.OffsetDescription
 	if cmd.Action != group.SeekAction {
 		return from, false
 	}
-	committed := map[partitionKey]int64{}
+	committed := map[group.Partition]int64{}
 	for i := range r.Offsets {
-		committed[partitionKey{r.Offsets[i].Topic, r.Offsets[i].Partition}] = r.Offsets[i].Offset
+		committed[r.Offsets[i].TopicPartition()] = r.Offsets[i].Offset
 	}
 
 	skips := 0
 	for _, target := range cmd.Targets {
-		offset, hasOffset := committed[partitionKey{target.Topic, target.Partition}]
+		offset, hasOffset := committed[group.Partition{Topic: target.Topic, Index: target.Partition}]
 		if !hasOffset {
 			offset = -1
 		}

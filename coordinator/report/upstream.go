@@ -60,18 +60,18 @@ func (r *Report) addReleasedOffsets(ctx context.Context, upstream api.Upstream) 
 	}
 
 	var offsets []group.OffsetDescription
-	local := map[partitionKey]group.OffsetDescription{}
+	local := map[group.Partition]group.OffsetDescription{}
 	for _, o := range r.Offsets {
 		// The sidecars serve that topic themselves.
 		if o.Topic == group.OffsetsTopic {
 			offsets = append(offsets, o)
 		} else if o.Offset != -1 {
-			local[partitionKey{o.Topic, o.Partition}] = o
+			local[o.TopicPartition()] = o
 		}
 	}
 
 	for _, o := range atKafka.Offsets {
-		key := partitionKey{o.Topic, o.Partition}
+		key := o.TopicPartition()
 		switch known, isKnown := local[key]; {
 		case o.Offset == -1, o.Topic == group.OffsetsTopic:
 			continue

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -123,19 +124,11 @@ func (r *reader) locate(ctx context.Context) error {
 	}
 	r.leader = r.client.Broker(int(leader))
 
-	req, p := kmsg.NewPtrListOffsetsRequest(), kmsg.NewListOffsetsRequestTopicPartition()
-	p.Partition, p.Timestamp = r.query.Partition, -2 // earliest
-	req.Topics = []kmsg.ListOffsetsRequestTopic{
-		{Topic: r.query.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}},
-	}
-	resp, err := req.RequestWith(ctx, r.leader)
-	if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return cmp.Or[error](err, kerr.UnknownServerError)
-	}
-	start := resp.Topics[0].Partitions[0]
-	r.page.Offset = max(r.page.Offset, start.Offset)
+	const earliest = -2
+	start, err := listoffsets.One(ctx, r.leader, r.query.Topic, r.query.Partition, earliest)
+	r.page.Offset = max(r.page.Offset, start)
 	r.page.Next = r.page.Offset
-	return kerr.ErrorForCode(start.ErrorCode)
+	return err
 }
 
 // readMore adds the records of one fetch. Only read_committed lists the aborted transactions, and only

@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -99,22 +100,6 @@ func (m *Mirror) lookUpLogEnd(ctx context.Context, topic string) (end int64, fou
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 
-	partition := kmsg.NewListOffsetsRequestTopicPartition()
-	partition.Timestamp = latest
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID = -1
-	req.Topics = []kmsg.ListOffsetsRequestTopic{
-		{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{partition}},
-	}
-	response, err := m.upstream.Request(ctx, req)
-	if err != nil {
-		return 0, false
-	}
-
-	for _, t := range response.(*kmsg.ListOffsetsResponse).Topics {
-		if len(t.Partitions) == 1 && t.Partitions[0].ErrorCode == 0 {
-			return max(t.Partitions[0].Offset, 0), true
-		}
-	}
-	return 0, false
+	end, err := listoffsets.One(ctx, m.upstream, topic, 0, latest)
+	return max(end, 0), err == nil
 }

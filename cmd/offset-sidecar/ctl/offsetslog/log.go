@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -123,20 +124,12 @@ func (l *Log) withLeader(ctx context.Context, request func(context.Context) erro
 // listOffset returns the first offset with at least this timestamp, or else the end.
 func (l *Log) listOffset(ctx context.Context, timestamp int64) (offset int64, err error) {
 	err = l.withLeader(ctx, func(ctx context.Context) error {
-		req, p := kmsg.NewPtrListOffsetsRequest(), kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp = l.Partition, timestamp
-		req.Topics = []kmsg.ListOffsetsRequestTopic{
-			{Topic: group.OffsetsTopic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}},
-		}
-		resp, err := req.RequestWith(ctx, l.leader)
-		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			return cmp.Or[error](err, kerr.UnknownServerError)
-		}
-		if offset = resp.Topics[0].Partitions[0].Offset; offset < 0 {
-			offset = l.end
-		}
-		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+		offset, err = listoffsets.One(ctx, l.leader, group.OffsetsTopic, l.Partition, timestamp)
+		return err
 	})
+	if offset < 0 {
+		offset = l.end
+	}
 	return offset, err
 }
 

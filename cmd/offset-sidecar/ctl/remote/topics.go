@@ -12,6 +12,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/offset-sidecar/offset-sidecar/internal/slowlock"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -224,15 +225,8 @@ func listOffsetsRequest(timestamp int64, partitions []group.Partition) *kmsg.Lis
 		timestamp = LogEnd
 		req.IsolationLevel = lag.ReadCommitted
 	}
-	for i, partition := range partitions {
-		if i == 0 || partitions[i-1].Topic != partition.Topic {
-			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: partition.Topic})
-		}
-		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition = partition.Index
-		p.Timestamp = timestamp
-		topic := &req.Topics[len(req.Topics)-1]
-		topic.Partitions = append(topic.Partitions, p)
+	for _, p := range partitions {
+		listoffsets.Add(req, p.Topic, p.Index, timestamp)
 	}
 	return req
 }

@@ -1,0 +1,2 @@
+// Package listoffsets builds Kafka's ListOffsets requests.
+package listoffsets
