@@ -65,6 +65,7 @@ func TestSeekSavesWhatItSkips(t *testing.T) {
 
 		g.expect("seek other --topic t --to 5 --execute --bootstrap "+broker+" --save "+path, exit.Usage, "is for group g")
 		g.expect(seek+" --topic t --to 5 --execute --save "+path+".d/gap.json", exit.Usage, "no such file or directory")
+		g.expect(seek+" --topic t --to 5 --execute --save <FILE>", exit.Usage, "is a placeholder")
 		g.expect(seek+" --topic t --to 5 --save=-", exit.Usage, "name of a file")
 	})
 }

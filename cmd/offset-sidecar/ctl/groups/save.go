@@ -37,6 +37,9 @@ func parseSaveFlag(c *subcommand.Invocation, id string) (path string, err error)
 	if path == "" || path[0] == '-' {
 		return "", c.UsageError(fmt.Sprintf("--save %q: expected the name of a file", path))
 	}
+	if err := phrase.CheckFilledIn(path); err != nil {
+		return "", exit.UsageError(fmt.Errorf("--save: %w", err))
+	}
 	if _, err := rangefile.Widened(path, rangefile.File{Group: id}); err != nil {
 		return "", exit.UsageError(fmt.Errorf("--save: %w; choose another file", err))
 	}
