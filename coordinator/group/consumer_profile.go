@@ -144,13 +144,6 @@ func (g *consumerGroup) updateMember(
 	epochBefore := g.epoch
 	resubscribed = g.noteSubscription(s, m, &p, reason)
 
-	// The assignors prefer partitions in a member's rack (KAFKA-20909).
-	changesRack := m != nil && m.instance != nil && stringOrEmpty(m.rack) != stringOrEmpty(p.rack)
-	if changesRack && g.epoch == epochBefore {
-		g.addCause(s, MetadataChanged, &p.identity, 0, reason)
-		g.bumpEpoch(s)
-	}
-
 	// A member that takes another's instance id replaces that member, so it must give up its own place.
 	if formerSelf := g.byID[p.id]; formerSelf != nil && formerSelf != m {
 		g.addCause(s, StaticReplaced, &formerSelf.identity, 0, nil)
@@ -169,12 +162,15 @@ func (g *consumerGroup) updateMember(
 
 	case m.id != p.id:
 		assignorBefore := g.assignorName(&s.cfg.Consumer)
+		changesRack := stringOrEmpty(m.rack) != stringOrEmpty(p.rack)
 		g.noteReplacement(s, &m.identity, &p.identity, g.classicAssignment(m, m.owned()))
 		m = g.replaceMember(s, m, p.id)
 		g.setProfile(s, m, p)
 
-		// Only a restarted member's new assignor starts a rebalance. From Kafka 4.4, any member's can.
-		if g.epoch == epochBefore && g.assignorName(&s.cfg.Consumer) != assignorBefore {
+		// Only a restarted member's new rack (KAFKA-20909) or assignor starts a rebalance. From Kafka 4.4, any member's
+		// assignor can.
+		changesAssignor := g.assignorName(&s.cfg.Consumer) != assignorBefore
+		if g.epoch == epochBefore && (changesRack || changesAssignor) {
 			g.addCause(s, MetadataChanged, &p.identity, 0, reason)
 			g.bumpEpoch(s)
 		}
