@@ -110,10 +110,10 @@ func TestHistoryOfSeveralDays(t *testing.T) {
 	format := func(at time.Time) string { return at.UTC().Format("2006-01-02 15:04:05.000Z") }
 	rig.CheckContains(t, changes[0], "Pause of topic orders by ana: migration")
 	rig.CheckContains(t, changes[1], format(bad.Joined), bad.Name, "last left at "+format(bad.Left),
-		"1,002 records in orders:2,5", bad.Range)
+		"1,002 records in orders:2,5", bad.Undo, bad.Range)
 	rig.CheckContains(t, changes[2], "before "+format(logs.since), "revision good", "No undo: it may have run before")
-	if got := b.copyCommand("#changes"); got != bad.Undo {
-		t.Errorf("copied %s, want %s", got, bad.Undo)
+	if got := b.copyCommand("#changes"); got != bad.Range {
+		t.Errorf("copied %s, want %s", got, bad.Range)
 	}
 	b.expectNo("img")
 

@@ -117,7 +117,7 @@ func TestCommandsFromThePageWork(t *testing.T) {
 	waitOffsets(t, admin, awkward, orders, 2010, 10)
 
 	// The chart continues while the point is pinned.
-	b.expect("#history-status", "Highest sample: 2,001", "◆ reset", "■ pause", "● release")
+	b.expect("#history-status", "Highest sample: 2,001", "◆ undo", "■ pause", "● release")
 	b.expect("#changes li", "Pause of orders-1 by ana: bad <b>release</b>", "Undo of orders-1 to 10")
 	b.picture("rewound")
 	checkOneZone(t, b, "+05:30")

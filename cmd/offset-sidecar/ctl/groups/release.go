@@ -141,7 +141,7 @@ func (q *rangeQuery) rangesOf(ctx context.Context, r *foundRelease) (*rangeResul
 
 	result := &rangeResult{}
 	if r.Left.IsZero() {
-		result.warnings.Add(r.String(), errors.New("it is still running, and goes on processing records; roll it back first"))
+		result.warnings.Add(r.String(), errors.New("it is still running, and continues to process records; roll it back first"))
 	}
 	if len(work) == 0 {
 		return result, nil
