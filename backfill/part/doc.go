@@ -28,9 +28,8 @@
 //
 // A part by offset fails before it delivers a record with a key, unless any order is accepted (keyless.go).
 //
-// A part by key scans all ranges, and delivers only the records of its keys (keys.go). It delivers only once production
-// has stood still for a while, and as long as it is known to. It is done only if that still held after the
-// application's last work (order.go).
+// A part by key scans all ranges, and delivers only the records of its keys (keys.go). It delivers only while production
+// is known to stand still, and is done only if that still held after the application's last work (order.go).
 //
 // A part that fails can still settle its older commits, so that they are not repeated (end.go). If it watches its
 // application, that must have gone quiet after an interruption.

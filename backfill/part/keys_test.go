@@ -232,16 +232,6 @@ func TestOutageDelaysDeliveriesByKeyUntilTheNextCheck(t *testing.T) {
 	h.expectFetch(0, 3)
 }
 
-func TestFirstRecordByKeyWaitsForACheckAfterProductionsFinalWait(t *testing.T) {
-	h := byKey(t, pieces(0, 10), 3)
-	h.task.NotBefore = h.now.Add(time.Second)
-	h.expectFetch(0)
-	h.now = h.now.Add(2 * time.Second)
-	h.expectFetch(0)
-	h.pass(0)
-	h.expectFetch(0, 3)
-}
-
 // kafka-python 3 sends that epoch, and drops the response if the broker reports a divergence.
 func TestFetchThatTheWorkerMovesLosesItsEpoch(t *testing.T) {
 	h := byKey(t, pieces(0, 40), 3, 33)

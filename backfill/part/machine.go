@@ -45,9 +45,6 @@ type Task struct {
 	// Share is zero unless the backfill is by key. LogStarts then has the first offset of each partition's log.
 	Share     Share
 	LogStarts map[group.Partition]int64
-	// NotBefore is when production has had the time to finish the records that it had fetched. Until then, a part by key
-	// delivers nothing, and its timeouts do not run. It may be zero.
-	NotBefore time.Time
 	// HasTable means that the upstream cluster has the topic in which Goka would keep the group's state.
 	HasTable bool
 	// FileTopics has the ids of the range file's topics, by name. It need not have those of Ranges.
@@ -113,7 +110,7 @@ type Machine struct {
 	phase      Phase
 	failure    *Failure
 	warnings   []string
-	startedAt  time.Time // when the join timeout starts; zero until the application has started
+	startedAt  time.Time // when the application started; zero until then
 	joinedAt   time.Time // when Reading began
 	finishedAt time.Time // when Waiting, Revoking or Leaving began
 	revokedAt  time.Time // when all members had revoked their partitions; zero until then
@@ -154,7 +151,6 @@ func New(task Task, options Options, decoder *batch.Decoder) *Machine {
 		fileTopics:  map[string]bool{},
 		limiter:     newLimiter(options.Rate),
 		phase:       Joining,
-		progressAt:  task.NotBefore,
 		holders:     map[string]bool{},
 		leavers:     map[string]bool{},
 		otherGroups: map[string]bool{},
@@ -238,7 +234,7 @@ func (m *Machine) warn(text string) {
 // Started starts the join timeout. Only the first call counts.
 func (m *Machine) Started(now time.Time) {
 	if m.startedAt.IsZero() {
-		m.startedAt = latest(now, m.task.NotBefore)
+		m.startedAt = now
 	}
 }
 

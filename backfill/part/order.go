@@ -38,8 +38,8 @@ func (m *Machine) awaitsCheck(now time.Time) bool {
 	return m.task.IsByKey() && now.Sub(m.verifiedAt) > maxCheckAge
 }
 
-// awaitsFirstCheck reports whether no check has followed both the join and Task.NotBefore. One that has seen the
-// application's topics gives production an offset in an empty retry topic, before the application can write to it.
+// awaitsFirstCheck reports whether no check has seen the application's topics yet. That gives production an offset in an
+// empty retry topic, before the application can write to it.
 func (m *Machine) awaitsFirstCheck() bool {
-	return m.task.IsByKey() && (m.joinedAt.IsZero() || m.verifiedAt.Before(latest(m.joinedAt, m.task.NotBefore)))
+	return m.task.IsByKey() && (m.joinedAt.IsZero() || m.verifiedAt.Before(m.joinedAt))
 }

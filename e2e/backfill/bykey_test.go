@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os/exec"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
@@ -130,22 +129,6 @@ func TestEveryClientKeepsEachKeyInOrder(t *testing.T) {
 }
 
 // The markers are dropped, so a client must not be left to tell the aborted transactions from the committed ones.
-// The copies join during production's final wait, and so are without partitions at first.
-func TestEveryClientStartsBeforeItGetsPartitionsByKey(t *testing.T) {
-	s := newScene(t, rig.SharedLiveKafka(t), 1)
-	s.produce(0, keyed(batchSize))
-	s.addRange(0, 0, batchSize)
-	forEachClient(s, func(s *scene, app *exec.Cmd) {
-		s.moveGroupToStart()
-		p := s.start(app, "--by-key", "--workers", "2", "--retries", "0", "--final-wait", "25s", "--trust-commits")
-		s.expectExact(p, "delivered in order")
-		s.checkOrder(p)
-		if output := strings.Join(p.Lines(), "\n"); strings.Contains(output, "starts again") {
-			s.Errorf("a copy has not lasted through the wait:\n%s", output)
-		}
-	})
-}
-
 func TestReadCommittedGetsOnlyCommittedRecordsByKey(t *testing.T) {
 	t.Parallel()
 	s := newScene(t, rig.SharedLiveKafka(t), 1)

@@ -51,12 +51,7 @@ func consume() error {
 
 	topics := append(strings.Fields(os.Getenv("MORE_TOPICS")), "orders")
 	client, err := kgo.NewClient(kgo.SeedBrokers(os.Getenv("KAFKA_BOOTSTRAP_SERVERS")),
-		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics(topics...), kgo.HeartbeatInterval(100*time.Millisecond),
-		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, assigned map[string][]int32) {
-			if len(assigned) > 0 && os.Getenv("SHOW_ASSIGNMENT") != "" {
-				fmt.Println("has partitions")
-			}
-		}))
+		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics(topics...), kgo.HeartbeatInterval(100*time.Millisecond))
 	for err == nil {
 		for _, r := range client.PollFetches(context.Background()).Records() {
 			fmt.Printf("got %d\n", r.Offset)

@@ -169,14 +169,10 @@ func (p *plan) executeByKey(ctx context.Context, c *subcommand.Invocation) error
 		if err := b.client.StartEmptyLogs(ctx, b.state, nil, b.isWhole); err != nil {
 			return err
 		}
-
-		p.deliverFrom = b.readAt.Add(p.options.FinalWait)
-		fmt.Fprintf(c.Stderr, "Waiting for --final-wait (%v), in which production can finish the records that it has "+
-			"fetched. The copies start meanwhile, without partitions.\n", p.options.FinalWait)
-		err := launch(ctx, c, p)
-		if err != nil && time.Now().Before(p.deliverFrom) {
-			return fmt.Errorf("%w\nNo record was delivered, and the group was not moved", err)
+		if err := p.awaitProduction(ctx, c.Stderr); err != nil {
+			return fmt.Errorf("%w. No copy was started, and the group was not moved", err)
 		}
+		err := launch(ctx, c, p)
 		if err != nil {
 			return p.endAfterFailure(c, err)
 		}
@@ -193,6 +189,18 @@ func (p *plan) executeByKey(ctx context.Context, c *subcommand.Invocation) error
 	b.client.AddSavedPauses(ctx, b.state)
 	b.state.PrintNextStep(c, b.spans, p.selected)
 	return nil
+}
+
+// awaitProduction waits until production has had the time to finish the records that it had when it stopped.
+func (p *plan) awaitProduction(ctx context.Context, log io.Writer) error {
+	fmt.Fprintf(log, "Waiting for --final-wait (%v), in which production can finish the records that it has fetched.\n",
+		p.options.FinalWait)
+	b := p.backlog
+	err := b.client.Await(ctx, p.conditionFor(b), b.readAt.Add(p.options.FinalWait), p.options.StallTimeout)
+	if ctx.Err() != nil {
+		return errInterrupted
+	}
+	return err
 }
 
 // finishedSpans returns the start of each span, up to the first offset that some part has left.

@@ -251,30 +251,26 @@ func TestNoFlagAcceptsMembersWithoutAPause(t *testing.T) {
 	expectProcessed(t, launcher.expect(0), orders(20, 30))
 }
 
-func TestCopiesStartAtOnceButGetNothingBeforeTheFinalWait(t *testing.T) {
+func TestNoCopyStartsBeforeTheGroupHasBeenStoppedForTheFinalWait(t *testing.T) {
 	addr, admin := keyedKafka(t, 10, 3)
-	const finalWait = 5 * time.Second
+	const finalWait = 2 * time.Second
+	started := filepath.Join(t.TempDir(), "started")
 	began := time.Now()
-	launcher := startLauncher(t, groupArgs(addr, "export SHOW_ASSIGNMENT=1; "+plain, "--final-wait", finalWait.String(), "--trust-commits"))
-	launcher.await("has partitions")
+	launcher := startLauncher(t, groupArgs(addr, ": >"+started+"; "+plain, "--final-wait", finalWait.String(), "--trust-commits"))
+	wait.NoError(t, func() error {
+		_, err := os.Stat(started)
+		return err
+	})
 	if waited := time.Since(began); waited < finalWait {
-		t.Errorf("a copy has got its partition after %v", waited)
+		t.Errorf("a copy has started after %v", waited)
 	}
-	expectProcessed(t, launcher.expect(0), orders(20, 30))
+	launcher.expect(0)
 
 	moveBilling(t, admin, 20)
 	launcher = startLauncher(t, groupArgs(addr, plain, "--final-wait", "1h"))
-	launcher.await("is running in worker")
+	launcher.await("Waiting for --final-wait")
 	moveBilling(t, admin, 21)
-	expectProcessed(t, launcher.expect(1, "is at offset 21", "No record was delivered"), nil)
-}
-
-func TestCopyThatEndsDuringTheFinalWaitCostsNoRetry(t *testing.T) {
-	addr, _ := keyedKafka(t, 10, 3)
-	ran := filepath.Join(t.TempDir(), "ran")
-	endsOnce := fmt.Sprintf("[ -e %s ] || { : >%[1]s; exit 0; }; %s", ran, plain)
-	args := groupArgs(addr, endsOnce, "--final-wait", "3s", "--trust-commits", "--retries", "0")
-	expectProcessed(t, expectRun(t, args, 0, "starts again after --final-wait"), orders(20, 30))
+	expectProcessed(t, launcher.expect(1, "is at offset 21", "No copy was started"), nil)
 }
 
 func TestFailureByKeyLeavesTheGroupAtWhatSomePartHasLeft(t *testing.T) {

@@ -79,7 +79,7 @@ func (p *plan) printKeySplit(w io.Writer, workers int) {
 	fmt.Fprintf(w, "In a sample of %s of the records, the busiest part has %.0f%% of the work, and the largest partition %.0f%%.\n",
 		phrase.Thousands(int64(s.records)), 100*busiest, 100*s.largestPartition())
 	fmt.Fprintf(w, "Speed-up: at most %.1f times one consumer, and %.1f times a consumer for each partition. "+
-		"Add %v of waiting before the first record, and %v for each part.\n",
+		"Add %v of waiting before the first part, and %v for each.\n",
 		gain, gainOverGroup, p.options.FinalWait, p.options.CopyWait()+p.options.IdleTime())
 	fmt.Fprintf(w, "Traffic: the brokers send the backlog %s, which is at least %s MB.\n",
 		times(len(p.parts)), phrase.Thousands(s.megabytesOf(p.remaining.Count()*int64(len(p.parts)))))

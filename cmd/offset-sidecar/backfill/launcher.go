@@ -373,13 +373,6 @@ func (l *launcher) retryOrGiveUp(p *process, failure *part.Failure) {
 		return
 	}
 
-	// The application may end when it is idle.
-	if p.isEarly && p.status.Delivered == 0 && !failure.IsPermanent() && !l.isHalted {
-		l.logf("Part %d ended before its first record, and starts again after --final-wait: %v.", p.index, failure)
-		l.queue = slices.Insert(l.queue, 0, queuedPart{p.index, l.deliverFrom})
-		return
-	}
-
 	l.failures[p.index] = append(l.failures[p.index], failure)
 	count := len(l.failures[p.index])
 	isStuck := count > 1 && failure.Position != "" && failure.Position == l.failures[p.index][count-2].Position

@@ -45,8 +45,6 @@ type plan struct {
 	// Only by key.
 	backlog *backlog
 	sample  *keySample
-	// deliverFrom is when production has had the time to finish the records that it had when it stopped.
-	deliverFrom time.Time
 }
 
 // makePlan plans a split by offset.

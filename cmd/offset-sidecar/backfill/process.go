@@ -33,7 +33,6 @@ type process struct {
 	cmd      *exec.Cmd
 	lifeline io.Closer     // its stdin, which closes if the launcher dies
 	status   worker.Status // the last one read
-	isEarly  bool          // it has started before plan.deliverFrom
 	heardAt  time.Time     // when that was new
 }
 
@@ -76,7 +75,7 @@ func (l *launcher) startProcess(index, number int) (*process, error) {
 	// Ctrl-C must reach only the launcher, or the workers would seem to fail.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 
-	p := &process{index: index, number: number, ranges: ranges, dir: dir, cmd: cmd, isEarly: time.Now().Before(l.deliverFrom)}
+	p := &process{index: index, number: number, ranges: ranges, dir: dir, cmd: cmd}
 	if p.lifeline, err = cmd.StdinPipe(); err != nil {
 		return nil, err
 	}
@@ -100,9 +99,6 @@ func (l *launcher) workerArgs(index int, dir string) []string {
 	}
 	if l.options.ByKey {
 		args = append(args, "--parts", strconv.Itoa(len(l.parts)))
-		if wait := time.Until(l.deliverFrom); wait > 0 {
-			args = append(args, "--first-wait="+wait.String())
-		}
 		for _, flag := range production.AddressFlags {
 			if name := flag.Names()[0]; l.invocation.IsSet(name) {
 				args = append(args, "--"+name+"="+l.invocation.String(name))

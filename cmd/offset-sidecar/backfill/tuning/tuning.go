@@ -46,7 +46,7 @@ var Flags = []cli.Flag{
 	},
 	&cli.DurationFlag{
 		Name: "final-wait", Value: defaults.FinalWait,
-		Usage: "`TIME` for which a copy must be quiet after its last commit, and with --by-key the group before the first record",
+		Usage: "`TIME` for which a copy must be quiet after its last commit, and with --by-key the group before the first copy",
 	},
 	&cli.BoolFlag{
 		Name:  "trust-commits",

@@ -150,12 +150,7 @@ func (a *attempt) watchTopics(ctx context.Context, k *remote.Kafka) {
 			a.abort()
 		}
 
-		// The first record waits for a check that begins after NotBefore.
-		pause := topicCheckInterval
-		if began.Before(a.NotBefore) {
-			pause = min(pause, time.Until(a.NotBefore))
-		}
-		if !sleep.For(ctx, pause) {
+		if !sleep.For(ctx, topicCheckInterval) {
 			return
 		}
 	}
@@ -201,12 +196,7 @@ func (a *attempt) prepareGroup(ctx context.Context) error {
 	if err := groups.AddPauses(a.Group, pauses); err != nil {
 		return err
 	}
-	if err := groups.StartAt(a.Group, a.Origins()); err != nil || !time.Now().Before(a.NotBefore) {
-		return err
-	}
-
-	// An application may load a partition's state when it is assigned that, and production may still be changing it.
-	return groups.AddPauses(a.Group, group.Pauses{{Partition: group.AllPartitions, Since: time.Now(), Until: a.NotBefore}})
+	return groups.StartAt(a.Group, a.Origins())
 }
 
 // runWithChild runs the application until the part has a result. The launcher prints the reason for a failure.

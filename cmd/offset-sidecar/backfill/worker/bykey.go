@@ -71,10 +71,6 @@ func (t *task) chooseKeys(c *subcommand.Invocation) error {
 		return c.UsageError("the range file has no ranges")
 	}
 
-	if wait := c.Duration("first-wait"); wait > 0 {
-		t.NotBefore = time.Now().Add(wait)
-	}
-
 	// All parts must find the group at the same offsets, whenever they start.
 	t.watch = &groupWatch{invocation: c, condition: production.Condition{
 		Spans:         t.file.Ranges.Spans(),

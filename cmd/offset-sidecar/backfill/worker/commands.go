@@ -42,7 +42,6 @@ func Command(p *subcommand.Program, open Opener) *cli.Command {
 	}
 	launcherFlags := []cli.Flag{
 		&cli.StringFlag{Name: "ranges", Usage: "process the range file `PART` instead of a computed part of FILE"},
-		&cli.DurationFlag{Name: "first-wait", Usage: "with --by-key, give COMMAND neither partitions nor records for `TIME`"},
 		&cli.BoolFlag{
 			Name:  "skip-unread-topics",
 			Usage: "at --join-timeout, continue without the topics that the application does not read, and exit with 1",
