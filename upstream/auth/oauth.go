@@ -268,6 +268,8 @@ func (c *clientConfig) newEndpoint(key, address string, options map[string]strin
 		files: map[string]*tokenFile{},
 	}
 	if c.isOutline {
+		// With an unknown part, such as its port, the address may not parse.
+		e.url = cmp.Or(endpoint, &url.URL{})
 		return e, nil
 	}
 

@@ -218,6 +218,9 @@ func (o *outliner) checkMechanism(jaas map[string]string) error {
 		return nil
 	case c.loginHandler() == Unknown:
 		return nil
+	case c.get(endpointKey) == Unknown:
+		// It may be a token file, which needs no other setting.
+		return nil
 	}
 
 	if strings.Contains(c.get("sasl.oauthbearer.extensions"), Unknown) {

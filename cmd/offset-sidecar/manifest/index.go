@@ -40,7 +40,11 @@ func (x index) add(object *yaml.Node) {
 	kind := text(object, "kind")
 	file := func(by attribute, value string) {
 		key := indexKey{kind, by, value}
-		x.objects[key] = append(x.objects[key], object)
+
+		// A workload can mount one ConfigMap through several volumes.
+		if filed := x.objects[key]; len(filed) == 0 || filed[len(filed)-1] != object {
+			x.objects[key] = append(filed, object)
+		}
 	}
 
 	file(byName, objectName(object))

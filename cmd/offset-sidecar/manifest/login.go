@@ -40,9 +40,7 @@ func (w *workload) readLogin(file string) error {
 	if bytes.Contains(content, []byte("="+placeholder)) {
 		return fmt.Errorf("replace each %s with the application's setting", placeholder)
 	}
-	outline, err := auth.ReadOutline(file, func(name string) (string, bool) {
-		return w.valueInPod(name), w.findLentVariable(name) != nil
-	})
+	outline, err := w.readOutline(file)
 	if err != nil {
 		return err
 	}
@@ -85,6 +83,25 @@ func (w *workload) readLogin(file string) error {
 	}
 	w.Login.LocalFiles = config.Files()
 	return nil
+}
+
+// strimziClientVariables are those from which Strimzi's handler takes the settings that it requires.
+var strimziClientVariables = []string{"OAUTH_TOKEN_ENDPOINT_URI", "OAUTH_CLIENT_ID", "OAUTH_CLIENT_SECRET"}
+
+// readOutline checks a login file against the variables that the input shows. If those are not enough, it assumes that an
+// envFrom whose content is unknown has the rest.
+func (w *workload) readOutline(file string) (*auth.Outline, error) {
+	outline, err := auth.ReadOutline(file, func(name string) (string, bool) {
+		return w.valueInPod(name), w.findLentVariable(name) != nil
+	})
+	if err == nil {
+		return outline, nil
+	}
+
+	return auth.ReadOutline(file, func(name string) (string, bool) {
+		mayBeHidden := slices.Contains(strimziClientVariables, name) && len(hiddenSourcesOf(name, w.variables(w.lenders()[0]))) > 0
+		return w.valueInPod(name), w.findLentVariable(name) != nil || mayBeHidden
+	})
 }
 
 // addLocalFiles adds files to the login's Secret.

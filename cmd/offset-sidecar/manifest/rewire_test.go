@@ -187,4 +187,7 @@ func TestSharedFileIsToBeCopied(t *testing.T) {
 	rewire(t, input, "kafka:9092", "--name", "web").
 		succeeds("mount a copy", "Do not change the ConfigMap c itself", "Deployment/web", "Deployment/mail").
 		neverSays("Deployment/unrelated")
+
+	twice := strings.Replace(withMountedFile("bootstrap-servers: kafka:9092"), "volumes: [", "volumes: [{name: w, configMap: {name: c}}, ", 1)
+	rewire(t, twice, "kafka:9092").succeeds("change them to 127.0.0.1:19092 manually")
 }

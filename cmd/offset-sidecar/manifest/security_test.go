@@ -297,3 +297,22 @@ func TestAzureVariablesNeedNotBeSetOnThisMachine(t *testing.T) {
 		"sasl.login.callback.handler.class=WorkloadIdentityLoginCallbackHandler")
 	rewire(t, deployment("web", env("KAFKA_URL=kafka:9093")), "kafka:9093", login).succeeds()
 }
+
+func TestOAuthLoginWhoseValuesAreHiddenIsAccepted(t *testing.T) {
+	const endpoint = "sasl.oauthbearer.token.endpoint.url="
+	for _, lines := range [][]string{
+		{endpoint + "https://${env:HOST}:${env:PORT}/token", "sasl.oauthbearer.client.id=a", "sasl.oauthbearer.client.secret=b"},
+		{endpoint + "${env:TOKEN_URL}"},
+		{"sasl.login.callback.handler.class=" + strimziHandler},
+	} {
+		common := []string{
+			"security.protocol=SASL_SSL", "sasl.mechanism=OAUTHBEARER", "config.providers=env",
+			"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+		}
+		input := deployment("web", env("KAFKA_URL=kafka:9093")+", envFrom: [{secretRef: {name: oauth}}]")
+		result := rewire(t, input, "kafka:9093", loginFlag(t, append(common, lines...)...)).succeeds()
+		if len(result.fields("secretRef", "initContainers", 0, "envFrom")) != 1 {
+			t.Errorf("%q: the sidecar lacks the application's envFrom", lines)
+		}
+	}
+}
