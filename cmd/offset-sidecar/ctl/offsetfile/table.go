@@ -250,7 +250,8 @@ func (t *tableParser) parseRow(cells []string) {
 
 	// Only what is above a table can be a title. Further down, a line may be a damaged row, or another group's name.
 	errs := &t.preambleErrs
-	if t.inTable {
+	mayNameGroup := t.hasGroupLine && strings.EqualFold(cells[0], "group")
+	if t.inTable || mayNameGroup {
 		errs = &t.errs
 	}
 

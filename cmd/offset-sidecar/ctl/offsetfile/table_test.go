@@ -237,6 +237,7 @@ func TestLineBetweenTablesMustBeUnderstood(t *testing.T) {
 	for text, want := range map[string]string{
 		first + "Refund Service\n" + table:                  `f:10: "Refund Service" is not a row`,
 		first + "GROUP Refund Service\n" + table:            `f:10: "GROUP Refund Service" is not a row`,
+		rpkGroup("idle") + "GROUP Refund Service\n" + table: `f:7: "GROUP Refund Service" is not a row`,
 		first + "GROUP\n" + table:                           `f:10: "GROUP" is not a row`,
 		rpkGroup("lost its header") + "a 0 1 9 8\n" + first: "f:7: 5 columns",
 	} {
