@@ -62,7 +62,7 @@ func (r *Report) adviseOnSkip(suspects []*group.OffsetDescription, add adviceFun
 	add("if the consumer cannot be fixed soon, %spreview a skip to the offset after it", stop).with(seek.ForGroups(r.Group))
 
 	apply := seek.WithPlaceholder("--save", skippedFile).With("--reason", "bad-record", "--execute")
-	add("apply it, which also prints how to process the skipped records later").with(apply.ForGroups(r.Group))
+	add("if the preview skips no good record, apply it, which also prints how to process the skipped records later").with(apply.ForGroups(r.Group))
 }
 
 // canPausePartition reports whether single partitions of the group can be paused.

@@ -34,13 +34,19 @@ func (r *Report) checkFailures(p *problems) {
 	}
 	verdict := "Consumers have " + how + " without making progress."
 
-	// No consumer can reach a record from such an offset. checkDeletedRecords has the advice.
+	// A consumer can fail at an expired offset without any bad record. checkDeletedRecords has the advice for those.
+	var details []string
 	if i := slices.IndexFunc(failing, isBeforeLogStart); i >= 0 {
-		p.add(verdict, "Kafka has deleted "+offsetNames(failing[i:i+1])+", and a consumer with "+
+		details = append(details, "Kafka has deleted "+offsetNames(failing[i:i+1])+", and a consumer with "+
 			"auto.offset.reset=none fails at such an offset.")
+	}
+
+	suspects := slices.DeleteFunc(failing, isBeforeLogStart)
+	if len(suspects) == 0 {
+		p.add(verdict, details...)
 		return
 	}
-	r.adviseOnBadRecord(failing, p.add(verdict, "The failure is at or after "+offsetNames(failing)+"."))
+	r.adviseOnBadRecord(suspects, p.add(verdict, append(details, "The failure is at or after "+offsetNames(suspects)+".")...))
 }
 
 // checkFailedStarts reports members that come and go before the group's first commit, when no offset can be stuck.

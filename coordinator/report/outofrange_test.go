@@ -51,3 +51,16 @@ func TestCrashLoopAtAnExpiredOffsetIsNoBadRecord(t *testing.T) {
 		t.Errorf("the steps are %q, want a seek to the start first", report.NextSteps)
 	}
 }
+
+func TestExpiredOffsetDoesNotHideABadRecordInAnotherPartition(t *testing.T) {
+	addOther := func(r *Report) {
+		r.Offsets = append(r.Offsets, r.Offsets[0])
+		r.Stuck = append(r.Stuck, r.Stuck[0])
+		r.Offsets[1].Partition, r.Stuck[1].Partition = 1, 1
+		r.Offsets[0].Start = new(int64(20))
+	}
+	checkExplanations(t, map[string]explanationCase{"two partitions": {
+		withCauses(addOther, group.MemberRestarted, group.MemberRestarted), "moving",
+		[]string{"Kafka has deleted offset 7 of t-0", "at or after offset 7 of t-1"}, nil,
+	}})
+}

@@ -24,7 +24,7 @@ func TestGroupWithoutProgressIsExplained(t *testing.T) {
 find the record, with the consumer's log: 'offset-sidecar groups peek shop'
 pause its partition, which loses nothing; if its consumer hangs, restart it meanwhile: 'offset-sidecar groups pause --topic orders:0 --execute shop'
 if the consumer cannot be fixed soon, preview a skip to the offset after it (replace <OFFSET> with the bad record's offset plus 1): 'offset-sidecar groups seek --topic orders:0 --to '<OFFSET>' --live shop'
-apply it, which also prints how to process the skipped records later (replace <OFFSET> with the bad record's offset plus 1, and <FILE> with a file for the skipped offsets, such as /tmp/bad.json): 'offset-sidecar groups seek --topic orders:0 --to '<OFFSET>' --live --save '<FILE>' --reason bad-record --execute shop'
+if the preview skips no good record, apply it, which also prints how to process the skipped records later (replace <OFFSET> with the bad record's offset plus 1, and <FILE> with a file for the skipped offsets, such as /tmp/bad.json): 'offset-sidecar groups seek --topic orders:0 --to '<OFFSET>' --live --save '<FILE>' --reason bad-record --execute shop'
 once the record is skipped or the consumer is fixed, resume the partition: 'offset-sidecar groups resume --topic orders:0 --execute shop'`
 	seconds := 720.0
 	behind := at(0, "behind", 5000, 16000, 30)
@@ -47,7 +47,7 @@ check whether consumer-0 at 10.0.0.7 fails on one of its first records: 'offset-
 if not, make consumer-0 at 10.0.0.7 commit its offsets, with enable.auto.commit or in its code: otherwise every restart falls back to auto.offset.reset
 if it does fail on a record, pause its partition, which loses nothing; if its consumer hangs, restart it meanwhile (replace <PARTITION> with the bad record's partition): 'offset-sidecar groups pause --topic 'orders:<PARTITION>' --release-timeout 15s --execute shop'
 if the consumer cannot be fixed soon, preview a skip to the offset after it (replace <PARTITION> with the bad record's partition, and <OFFSET> with the bad record's offset plus 1): 'offset-sidecar groups seek --topic 'orders:<PARTITION>' --to '<OFFSET>' --live shop'
-apply it, which also prints how to process the skipped records later (replace <PARTITION> with the bad record's partition, and <OFFSET> with the bad record's offset plus 1, and <FILE> with a file for the skipped offsets, such as /tmp/bad.json): 'offset-sidecar groups seek --topic 'orders:<PARTITION>' --to '<OFFSET>' --live --save '<FILE>' --reason bad-record --execute shop'
+if the preview skips no good record, apply it, which also prints how to process the skipped records later (replace <PARTITION> with the bad record's partition, and <OFFSET> with the bad record's offset plus 1, and <FILE> with a file for the skipped offsets, such as /tmp/bad.json): 'offset-sidecar groups seek --topic 'orders:<PARTITION>' --to '<OFFSET>' --live --save '<FILE>' --reason bad-record --execute shop'
 once the record is skipped or the consumer is fixed, resume the partition (replace <PARTITION> with the bad record's partition): 'offset-sidecar groups resume --topic 'orders:<PARTITION>' --execute shop'`},
 		"never committed, and has gone": {0, []group.OffsetDescription{at(0, "unread", -1, 0, 8), at(1, "unread", -1, 0, 8)}, `
 The group is unhealthy: it is not consuming 2 of 2 partitions. The group has had no members for 5 minutes. It has no committed offsets, so new members will start according to auto.offset.reset.
