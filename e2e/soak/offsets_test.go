@@ -30,6 +30,12 @@ type partitionHistory struct {
 	latest  []*commit           // finished and not replaced
 	// mirrored is when a commit was sent that Kafka is known to have had. No recovery may go back behind that one.
 	mirrored int
+
+	// A recovery takes Kafka's offset if that is lower, also in place of the commits that it has acknowledged while it
+	// could not reach Kafka. It has done so by the time that Kafka has one of those.
+	recovered int     // when the last recovery was
+	inKafka   []int64 // the offsets that Kafka may have had then
+	compared  int     // when Kafka was first seen with a later commit
 }
 
 // commit has the times of one commit. A time is 0 until it has happened.
@@ -106,6 +112,10 @@ func (h *offsetHistory) seenUpstream(p groupPartition, offset int64) {
 	if commits := history.commits[offset]; len(commits) > 0 {
 		history.mirrored = max(history.mirrored, commits[0].sent)
 	}
+	if history.compared == 0 && history.mirrored > history.recovered {
+		h.clock++
+		history.compared = h.clock
+	}
 }
 
 // lowestCurrent returns the lowest offset of the finished commits that a fetch may return.
@@ -128,6 +138,11 @@ func (h *offsetHistory) recover() {
 				}
 			}
 		}
+
+		p.recovered, p.inKafka, p.compared = h.clock, nil, 0
+		for _, c := range p.latest {
+			p.inKafka = append(p.inKafka, c.offset)
+		}
 	}
 }
 
@@ -139,8 +154,13 @@ func (h *offsetHistory) checkFetch(p groupPartition, sent int, offset int64) err
 	if slices.ContainsFunc(history.commits[offset], func(c *commit) bool { return c.replaced == 0 || c.replaced > sent }) {
 		return nil
 	}
-	return fmt.Errorf("a fetch of %s returned offset %d, but the last acknowledged commit is %d",
-		p, offset, history.latest[len(history.latest)-1].offset)
+
+	last := history.latest[len(history.latest)-1].offset
+	isUncompared := history.compared == 0 || history.compared > sent
+	if isUncompared && offset < last && slices.Contains(history.inKafka, offset) {
+		return nil
+	}
+	return fmt.Errorf("a fetch of %s returned offset %d, but the last acknowledged commit is %d", p, offset, last)
 }
 
 func TestOffsetHistoryFindsLostCommits(t *testing.T) {
@@ -180,8 +200,12 @@ func TestOffsetHistoryFindsLostCommits(t *testing.T) {
 	h.startRound()
 	h.recover()
 	want(h.now(), 1, 2, 4)
-	h.acknowledge(h.send(p, 3))
-	want(h.now(), 3, 4)
+	h.acknowledge(h.send(p, 6))
+	want(h.now(), 1, 2, 4) // until Kafka has a commit from after the recovery
+	early = h.now()
+	h.seenUpstream(p, 6)
+	want(early, 1, 2, 4)
+	want(h.now(), 4)
 }
 
 func TestRecoveryMayLoseOnlyUnmirroredCommits(t *testing.T) {
