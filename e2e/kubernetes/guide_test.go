@@ -140,6 +140,7 @@ func TestEachPathOfTheGuide(t *testing.T) {
 			a.orderly("add the sidecars", 3, func() { run(createToken, addSidecar, checkResult) })
 
 			run("kubectl create secret generic orders-sidecars-login")
+			run(strings.Replace(a.pageBlocks("guides/migrating.md", "On Kubernetes")[0], "handover orders", "handover "+a.namespace, 1))
 			run(strings.Join(a.pageBlocks("guides/migrating.md", path.removal), removeComponent))
 			run(a.pageBlocks("guides/migrating.md", "Deleting the Secrets")...)
 			if left := a.installed(); left != original {

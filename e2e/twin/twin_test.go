@@ -32,6 +32,7 @@ var stories = map[string]string{
 	"disk-returns-last":  `franz-go eager 3; start; settle; wait 5; lose; start 1 2; wait 40; return 0`,
 	"disk-meets-one-pod": `librdkafka assign 2; start; settle; lose; start 1; wait 25; return 0`,
 	"add-and-roll-back":  `java cooperative 2; start direct; settle; roll; wait 25; settle; roll direct`,
+	"guided-removal":     `librdkafka cooperative 3; start; settle; handover; settle; roll direct`,
 	"rollout":            `librdkafka transactional 3; start; settle; roll`,
 	"recreate":           `librdkafka static 3; start; settle; wait 10; stop; start`, // outlasts the election's tenure
 	"crash-loop":         `librdkafka eager 3; start; settle; crash 0; wait 5; crash 0; wait 5; crash 0`,
