@@ -211,11 +211,13 @@ func (s *Sidecar) unknownGroupError(ctx context.Context, id string, activeSince 
 	if note := upstreamNote(s.upstream.Err()); note != nil {
 		return noGroupDataError(unused + ". " + strings.Join(note, " "))
 	}
-	return fmt.Errorf("%w: %q%s Run %s to list the groups, or %s to look for it in the upstream cluster. "+
+	if suggestion := phrase.DidYouMean(id, s.groupNames(ctx)); suggestion != "" {
+		return fmt.Errorf("%w: %q%s", admin.ErrNoGroup, id, suggestion)
+	}
+	return fmt.Errorf("%w: %q. Run %s to list the groups, or %s to look for it in the upstream cluster. "+
 		"Check the topic name too: some consumers join only once their topic exists. "+
 		"Requests rejected before this coordinator became active (%s) may be in another sidecar's log",
-		admin.ErrNoGroup, id, cmp.Or(phrase.DidYouMean(id, s.groupNames(ctx)), "."),
-		s.address().List().Inline(), check, admin.FormatTime(activeSince))
+		admin.ErrNoGroup, id, s.address().List().Inline(), check, admin.FormatTime(activeSince))
 }
 
 // upstreamNote returns sentences that say how the upstream error err affects groups, or nil if err is nil.

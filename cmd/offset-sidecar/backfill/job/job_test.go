@@ -235,3 +235,12 @@ func TestPodThatDoesNotStartOrEndIsExplained(t *testing.T) {
 		cmdtest.AssertLacks(t, c.out.String(), "taint")
 	}
 }
+
+func TestErrorOfKubectlComesWithoutItsLog(t *testing.T) {
+	c := newCluster(t)
+	c.set("kubectl", "#!/bin/sh\necho 'E0109 09:45:55.248919 28129 memcache.go:265] retry' >&2\necho refused >&2\nexit 1\n")
+	_, err := (&kubectl{}).run(t.Context(), "get", "job/j")
+	if want := "kubectl get job/j: exit status 1: refused"; err == nil || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -97,6 +98,9 @@ type kubectl struct {
 	flags   []string // that select the cluster
 }
 
+// logLine matches what kubectl logs about each retry before it prints its error.
+var logLine = regexp.MustCompile(`(?m)^[EW]\d{4} \d\d:.*\n`)
+
 // run returns the output of a subcommand, which has at least one argument.
 func (k *kubectl) run(ctx context.Context, args ...string) ([]byte, error) {
 	const timeout = 30 * time.Second
@@ -109,7 +113,8 @@ func (k *kubectl) run(ctx context.Context, args ...string) ([]byte, error) {
 	cmd.Stderr = &stderr
 	output, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("kubectl %s %s: %w: %s", args[0], args[1], err, bytes.TrimSpace(stderr.Bytes()))
+		cause := logLine.ReplaceAll(stderr.Bytes(), nil)
+		return nil, fmt.Errorf("kubectl %s %s: %w: %s", args[0], args[1], err, bytes.TrimSpace(cause))
 	}
 	return output, nil
 }

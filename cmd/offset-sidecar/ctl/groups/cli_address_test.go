@@ -27,7 +27,7 @@ func TestGroupsCommandsNeedOneAddress(t *testing.T) {
 			"list": "g +Stable", "describe g": "worker-7", "explain g -v": "worker-7", "history g -o csv": ",t,3,10\n",
 			"peek g": "no lag", "export": "g,t,0,10", "import " + file: "1 already correct", "clone g h": "4 offsets to change",
 			"pause g": "worker-7", "resume g": "Not paused", "seek g --topic t --to 1 --live": "replay 9",
-			"undo g --to 0s": `(?s)Source: the sidecars' history. The commits are up to \S+ older.*4 already correct`,
+			"undo g --to 0s": `(?s)Source: the sidecars' history. The commits are up to \S+ older than that time.\n\n.*4 already correct`,
 		} {
 			g.expect(args+" --bootstrap "+g.sidecar, exit.OK, want)
 			g.expect(args+" --admin "+admin, exit.OK, want)

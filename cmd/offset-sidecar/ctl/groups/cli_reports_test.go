@@ -87,7 +87,7 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 				!strings.Contains(stderr, `there is no such group: "nobody"`) {
 				t.Errorf("%d %s", code, stderr)
 			}
-			if _, _, stderr := call(t, admin, "groups", "explain", "raeders"); !strings.Contains(stderr, "did you mean readers?") {
+			if _, _, stderr := call(t, admin, "groups", "explain", "raeders"); !strings.HasSuffix(stderr, "did you mean readers?\n") {
 				t.Error(stderr)
 			}
 		}

@@ -32,6 +32,7 @@ func (p *undoPlan) print(c *subcommand.Invocation, id string, unknown []string) 
 // printSource prints where the plan comes from, and how exact it is.
 func (p *undoPlan) printSource(c *subcommand.Invocation) {
 	const precision = 100 * time.Millisecond
+	const usualAge = 10 * time.Second // twice the clients' default commit interval
 	newest, oldest := p.Ages()
 	age := fmt.Sprintf("The commits are up to %v older than that time", oldest.Truncate(precision)+precision)
 
@@ -44,8 +45,11 @@ func (p *undoPlan) printSource(c *subcommand.Invocation) {
 	source := "Source: Kafka's history (" + phrase.Partition(group.OffsetsTopic, p.offsetsPartition) + ")"
 	switch {
 	case len(p.Partitions(timeline.InKafka)) == 0:
-		fmt.Fprintf(c.Stdout, "Source: the sidecars' history. %s.\n"+
-			"If it has dropped later ones, their records are repeated too.\n\n", age)
+		fmt.Fprintf(c.Stdout, "Source: the sidecars' history. %s.\n", age)
+		if oldest > usualAge {
+			fmt.Fprintln(c.Stdout, "If it has dropped later ones, their records are repeated too.")
+		}
+		fmt.Fprintln(c.Stdout)
 	case len(fromSidecars) > 0:
 		phrase.Fprintf(c.Stdout, "%s, and the sidecars' for %s. %s.\n\n", source, listPartitions(fromSidecars), age)
 	case p.server.Kind == sidecars.Sidecar:
