@@ -16,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/health"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -46,9 +47,9 @@ func (s *steadyUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Resp
 			rp.Partition, rp.ErrorCode = p.Partition, int16(s.codes.Load())
 			switch {
 			case rp.ErrorCode != 0:
-			case p.Timestamp == Earliest:
+			case p.Timestamp == listoffsets.Earliest:
 				rp.Offset = 0
-			case p.Timestamp == Latest:
+			case p.Timestamp == listoffsets.Latest:
 				rp.Offset = s.end(time.Now())
 			default:
 				rp.Offset = s.end(time.UnixMilli(p.Timestamp))

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,18 +23,12 @@ import (
 // so local and upstream offsets take precedence. If the group has local members, the position is also committed;
 // otherwise "latest" would move with every rebalance. A fetch alone never creates a group.
 
-// Special ListOffsets timestamps for the end and the start of a log.
-const (
-	Latest   = -1
-	Earliest = -2
-)
-
 // StartRule sets the initial position of groups in topics. Group and Topic are patterns.
 type StartRule struct {
 	Group, Topic string
 	Position     string // as the user wrote it
 	Offset       int64  // -1 to use Timestamp
-	// Timestamp returns the ListOffsets timestamp: Earliest, Latest or Unix milliseconds.
+	// Timestamp returns the ListOffsets timestamp: listoffsets.Earliest, listoffsets.Latest or Unix milliseconds.
 	Timestamp func(now time.Time) int64
 }
 
@@ -167,7 +162,7 @@ func (c *Coordinator) resolveStarts(ctx context.Context, starts []startPartition
 	}
 	for at, starts := range byTime {
 		if at >= 0 { // the end is the fallback if no record is that new; fetching it first avoids skipping any
-			if err := c.listStarts(ctx, Latest, starts); err != nil {
+			if err := c.listStarts(ctx, listoffsets.Latest, starts); err != nil {
 				return err
 			}
 		}

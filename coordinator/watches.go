@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 )
 
 // A live seek needs facts from outside: what its consumers fetch, and where its logs start and end.
@@ -115,7 +116,7 @@ func (c *Coordinator) lookUpLogEnds() {
 		for _, q := range missing {
 			partitions = append(partitions, q.Partition)
 		}
-		found := c.listOffsets(partitions, Latest)
+		found := c.listOffsets(partitions, listoffsets.Latest)
 		ends := map[group.LogEndQuery]int64{}
 		for _, q := range missing {
 			if end, isFound := found[q.Partition]; isFound {
@@ -152,7 +153,7 @@ func (c *Coordinator) followLogStarts() {
 			return
 		}
 
-		starts := c.listOffsets(partitions, Earliest)
+		starts := c.listOffsets(partitions, listoffsets.Earliest)
 		c.onLoop(func() {
 			if now := time.Now(); c.mayAdvanceSeeks(now) {
 				c.applyEffects(now, 0, c.state.SetLogStarts(now, starts))

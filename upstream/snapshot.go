@@ -29,8 +29,6 @@ const (
 	// A topic is recreated as a whole, so between full lookups one first record per leader shows that it is the same.
 	fullLookupInterval = 30 * time.Second
 	sampleTimeout      = 150 * time.Millisecond // leaves time for a full lookup before an OffsetFetch stops waiting
-
-	latestTimestamp = -1
 )
 
 // InitializingClusterID is the cluster id that a new Redpanda cluster reports until it has chosen one.
@@ -190,7 +188,7 @@ func (c *Client) fillBounds(ctx context.Context, leader int32, query boundsQuery
 	for try := 1; ; try++ {
 		// Fetch the end offset first, so that a record appended between the two requests is not mistaken for one
 		// deleted from an empty log.
-		ends, retryEnds := c.listOffsets(ctx, leader, query, latestTimestamp)
+		ends, retryEnds := c.listOffsets(ctx, leader, query, listoffsets.Latest)
 		firsts, retryFirsts := c.listOffsets(ctx, leader, query, 0)
 		for tp, first := range firsts {
 			end, ok := ends[tp]

@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -207,8 +208,6 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 }
 
 func (u *Upstream) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
-	const earliest = -2
-
 	resp := kmsg.NewPtrListOffsetsResponse()
 	for _, t := range req.Topics {
 		topic := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
@@ -216,7 +215,7 @@ func (u *Upstream) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 			listed := kmsg.ListOffsetsResponseTopicPartition{
 				Partition: p.Partition, Offset: u.LogEnd, ErrorCode: u.ErrorCodes["ListOffsets"],
 			}
-			if p.Timestamp == earliest {
+			if p.Timestamp == listoffsets.Earliest {
 				listed.Offset = u.LogStart
 			}
 			if u.Leaderless[p.Partition] {

@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 )
 
 // Limits on a lag history. The upstream does an index search per partition and sample, so more partitions mean fewer
@@ -187,8 +188,8 @@ func samplePartition(at TopicPartition, commits []group.Commit, times []time.Tim
 // FindLag fills in the lag. The log end at a given time is the offset of the first later record. The lag stays unknown
 // where the records were deleted or the upstream did not respond.
 func (h *History) FindLag(ctx context.Context, upstream api.Requester) {
-	starts, _ := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return earliest })
-	ends, err := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return latest })
+	starts, _ := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return listoffsets.Earliest })
+	ends, err := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return listoffsets.Latest })
 	h.setError(err)
 
 	if len(ends) > 0 {
@@ -221,7 +222,7 @@ func (h *History) findLagAt(ctx context.Context, upstream api.Requester, i int, 
 	found, err := h.listOffsets(ctx, upstream, func(p *PartitionHistory) int64 {
 		if p.lookupTimes[i].IsZero() {
 			// The result is ignored.
-			return latest
+			return listoffsets.Latest
 		}
 		return p.lookupTimes[i].UnixMilli()
 	})

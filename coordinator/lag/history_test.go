@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -40,9 +41,9 @@ func (u *steadyUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Resp
 			switch end := int64(u.now.Sub(u.began) / time.Second); {
 			case u.leaderless[p.Partition]:
 				one.ErrorCode = kerr.LeaderNotAvailable.Code
-			case p.Timestamp == earliest:
+			case p.Timestamp == listoffsets.Earliest:
 				one.Offset = u.start
-			case p.Timestamp == latest:
+			case p.Timestamp == listoffsets.Latest:
 				one.Offset = end
 			default:
 				if one.Offset = max(u.start, int64(time.UnixMilli(p.Timestamp).Sub(u.began)/time.Second)); one.Offset >= end {

@@ -14,12 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Special ListOffsets timestamps for the end and the start of a log.
-const (
-	latest   = -1
-	earliest = -2
-)
-
 // Isolation levels of ListOffsets.
 const (
 	ReadUncommitted = 0

@@ -50,12 +50,12 @@ func (s *Scanner) pollLogOffsets(ctx context.Context) error {
 
 	now := time.Now()
 	topics := slices.Collect(maps.Keys(s.logs))
-	endsErr := s.listOffsets(ctx, topics, latest, func(log *partitionLog, listed listedOffset) {
+	endsErr := s.listOffsets(ctx, topics, listoffsets.Latest, func(log *partitionLog, listed listedOffset) {
 		log.end = listed.Offset
 		log.endAt = now.UnixMilli()
 		log.ends.add(now, listed.Offset)
 	})
-	startsErr := s.listOffsets(ctx, topics, earliest, func(log *partitionLog, listed listedOffset) {
+	startsErr := s.listOffsets(ctx, topics, listoffsets.Earliest, func(log *partitionLog, listed listedOffset) {
 		log.start = listed.Offset
 		log.ends.trimBefore(listed.Offset)
 	})
@@ -89,7 +89,7 @@ func (s *Scanner) oldestEndOffset() time.Time {
 
 // backfill seeds the end offset history of newly seen logs, using ListOffsets by timestamp.
 func (s *Scanner) backfill(ctx context.Context, newTopics []string) error {
-	firstErr := s.listOffsets(ctx, newTopics, latest, func(log *partitionLog, listed listedOffset) {
+	firstErr := s.listOffsets(ctx, newTopics, listoffsets.Latest, func(log *partitionLog, listed listedOffset) {
 		log.end = listed.Offset
 		log.endAt = time.Now().UnixMilli()
 	})

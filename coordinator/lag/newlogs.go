@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 )
 
 // newLogsTimeout limits each request of StartsOfNewLogs, so that a leader that hangs does not cost the other logs.
@@ -21,11 +22,11 @@ func StartsOfNewLogs(
 		found, _ := ListOffsets(ctx, upstream, timestamps, ReadCommitted)
 		return found
 	}
-	oldest := list(withTimestamp(times, earliest))
+	oldest := list(withTimestamp(times, listoffsets.Earliest))
 
 	starts := map[TopicPartition]int64{}
 	withRecords := map[TopicPartition]int64{}
-	for p, end := range list(withTimestamp(oldest, latest)) {
+	for p, end := range list(withTimestamp(oldest, listoffsets.Latest)) {
 		switch {
 		case end >= 0 && end == oldest[p]:
 			starts[p] = end

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -49,7 +50,8 @@ func TestUnreportedPartitionDoesNotAffectOthers(t *testing.T) {
 		logs:     map[string][]partitionLog{"a": {unknown, unknown}, "b": {unknown, unknown}},
 	}
 	ask := func(topics ...string) {
-		l.logFailures(l.listOffsets(t.Context(), topics, latest, func(p *partitionLog, listed listedOffset) { p.end = listed.Offset }))
+		setEnd := func(p *partitionLog, listed listedOffset) { p.end = listed.Offset }
+		l.logFailures(l.listOffsets(t.Context(), topics, listoffsets.Latest, setEnd))
 	}
 	for range 2 {
 		ask("a", "b")

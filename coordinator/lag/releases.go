@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -22,9 +23,9 @@ const logStartTimeout = time.Second
 // Release is a release of a group's application, with what it has processed and the ways to repeat that.
 type Release struct {
 	group.Release
-	Topics     []TopicPartitions `json:"topics,omitempty"`     // the partitions in which it has committed records
-	Partitions string            `json:"partitions,omitempty"` // the same as a short text
-	Records    int64             `json:"records"`              // the number of offsets that it has committed there
+	Topics     []group.TopicPartitions `json:"topics,omitempty"`     // the partitions in which it has committed records
+	Partitions string                  `json:"partitions,omitempty"` // the same as a short text
+	Records    int64                   `json:"records"`              // the number of offsets that it has committed there
 	// Work has those offsets. A list of events omits it.
 	Work []group.Work `json:"work,omitempty"`
 
@@ -36,14 +37,8 @@ type Release struct {
 	Range      string    `json:"range,omitempty"`   // the command line that prints them as a range file, if they are known
 }
 
-// TopicPartitions is some partitions of a topic.
-type TopicPartitions struct {
-	Topic      string  `json:"topic"`      // the topic's name
-	Partitions []int32 `json:"partitions"` // their numbers, in order
-}
-
-// String returns the partitions as a value of --topic, or their number if there are many.
-func (t TopicPartitions) String() string {
+// formatTopic returns partitions as a value of --topic, or their number if there are many.
+func formatTopic(t group.TopicPartitions) string {
 	const maxListed = 12
 	if len(t.Partitions) > maxListed {
 		return t.Topic + " (" + phrase.Quantity(len(t.Partitions), "partition") + ")"
@@ -161,7 +156,7 @@ func (r *Release) summarize(logStarts map[TopicPartition]int64) {
 
 		r.Records += records
 		if n := len(r.Topics); n == 0 || r.Topics[n-1].Topic != w.Topic {
-			r.Topics = append(r.Topics, TopicPartitions{Topic: w.Topic})
+			r.Topics = append(r.Topics, group.TopicPartitions{Topic: w.Topic})
 		}
 		last := &r.Topics[len(r.Topics)-1]
 		last.Partitions = append(last.Partitions, w.Partition)
@@ -169,7 +164,7 @@ func (r *Release) summarize(logStarts map[TopicPartition]int64) {
 
 	var names []string
 	for _, t := range r.Topics {
-		names = append(names, t.String())
+		names = append(names, formatTopic(t))
 	}
 	r.Partitions = phrase.ShortList(names, " and ")
 }
@@ -180,7 +175,7 @@ func (h *CommitHistory) CountFromLogStarts(ctx context.Context, upstream api.Req
 	for _, r := range h.Releases {
 		for _, w := range r.Work {
 			if w.FromStartOfLog {
-				wanted[TopicPartition{w.Topic, w.Partition}] = earliest
+				wanted[TopicPartition{w.Topic, w.Partition}] = listoffsets.Earliest
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -245,7 +246,7 @@ func (p *Probe) fail(r *report.Report, h *hang, s lag.Stuck) error {
 
 // hasRecordAt reports whether a partition's leader responds, and has a record that any consumer could read.
 func (p *Probe) hasRecordAt(ctx context.Context, at position) bool {
-	const latest = -1
-	ends, err := lag.ListOffsets(ctx, p.Upstream, map[lag.TopicPartition]int64{at.TopicPartition: latest}, lag.ReadCommitted)
+	wanted := map[lag.TopicPartition]int64{at.TopicPartition: listoffsets.Latest}
+	ends, err := lag.ListOffsets(ctx, p.Upstream, wanted, lag.ReadCommitted)
 	return err == nil && ends[at.TopicPartition] > at.offset
 }

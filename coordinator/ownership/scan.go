@@ -11,8 +11,8 @@ import (
 )
 
 // An activation starts with no entries. It walks through all groups, a few at a time, to find those that need work.
-// After a lapse it first walks through them to replace the one lapse record, which older versions do not know, by an
-// import record for each group.
+// After a lapse it first walks through them to replace the one lapse record by an import record for each group. While
+// the lapse record exists, every failover makes all groups stale again.
 const (
 	DefaultMaxBacklog = 1024 // unused groups that are worked on at a time
 

@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -30,13 +31,12 @@ type steadyLogs struct {
 func (l steadyLogs) endAt(at time.Time) int64 { return int64(at.Sub(l.since) / time.Second) }
 
 func (l steadyLogs) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
-	const latest = -1
 	resp := kmsg.NewPtrListOffsetsResponse()
 	for _, t := range req.(*kmsg.ListOffsetsRequest).Topics {
 		found := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			at := time.UnixMilli(p.Timestamp)
-			if p.Timestamp == latest {
+			if p.Timestamp == listoffsets.Latest {
 				at = time.Now()
 			}
 			found.Partitions = append(found.Partitions,

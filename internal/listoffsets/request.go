@@ -7,6 +7,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// The timestamps that ask for the end and the start of a log.
+const (
+	Latest   = -1
+	Earliest = -2
+)
+
 // Add adds a partition to a request. The partitions of a topic must be added one after the other.
 func Add(req *kmsg.ListOffsetsRequest, topic string, partition int32, timestamp int64) {
 	if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != topic {

@@ -124,8 +124,7 @@ func (r *reader) locate(ctx context.Context) error {
 	}
 	r.leader = r.client.Broker(int(leader))
 
-	const earliest = -2
-	start, err := listoffsets.One(ctx, r.leader, r.query.Topic, r.query.Partition, earliest)
+	start, err := listoffsets.One(ctx, r.leader, r.query.Topic, r.query.Partition, listoffsets.Earliest)
 	r.page.Offset = max(r.page.Offset, start)
 	r.page.Next = r.page.Offset
 	return err

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -20,6 +19,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/liveness"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -277,10 +277,10 @@ func (s *Sidecar) fetchReport(ctx context.Context, config, id string, into any) 
 // addLogOffsets adds the log offsets and the lag of each partition for which the upstream cluster responds.
 // It reports whether some are missing because the request timed out.
 func (s *Sidecar) addLogOffsets(ctx context.Context, r *report.Report) (timedOut bool) {
-	ends, timedOut := s.listOffsets(ctx, r.Offsets, coordinator.Latest)
+	ends, timedOut := s.listOffsets(ctx, r.Offsets, listoffsets.Latest)
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // without the starts, the last scan's NothingUntil applies
 	defer cancel()
-	starts, _ := s.listOffsets(ctx, r.Offsets, coordinator.Earliest)
+	starts, _ := s.listOffsets(ctx, r.Offsets, listoffsets.Earliest)
 
 	for i := range r.Offsets {
 		o := &r.Offsets[i]

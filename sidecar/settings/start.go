@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -45,7 +46,7 @@ func parseStartRules(to *[]coordinator.StartRule, v string) error {
 // parseStartPosition parses rule.Position. A relative time such as -2h is evaluated each time the rule is applied.
 func parseStartPosition(rule *coordinator.StartRule) error {
 	text := rule.Position
-	named := map[string]int64{"earliest": coordinator.Earliest, "latest": coordinator.Latest}
+	named := map[string]int64{"earliest": listoffsets.Earliest, "latest": listoffsets.Latest}
 	if timestamp, ok := named[strings.ToLower(text)]; ok {
 		rule.Timestamp = func(time.Time) int64 { return timestamp }
 		return nil

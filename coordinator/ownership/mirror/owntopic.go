@@ -95,11 +95,9 @@ func isTopicUnusable(err error) bool {
 // lookUpLogEnd returns the end of a topic's first partition. As the offset of one of the sidecars' own groups, it shows
 // lag monitors a group that keeps up. The lookup gives up soon, because another broker may lead that partition.
 func (m *Mirror) lookUpLogEnd(ctx context.Context, topic string) (end int64, found bool) {
-	const latest = -1
-
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 
-	end, err := listoffsets.One(ctx, m.upstream, topic, 0, latest)
+	end, err := listoffsets.One(ctx, m.upstream, topic, 0, listoffsets.Latest)
 	return max(end, 0), err == nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 )
 
 // logStartTimeout is short, because most reads can do without the partitions that have no leader.
@@ -196,8 +197,6 @@ func (m *Mirror) addTopicIDs(offsets []group.Offset) {
 // readLogStarts returns the first offset in each partition of the named topics and those of the offsets, unless its
 // leader does not respond. It is 0 if the partition no longer exists.
 func (m *Mirror) readLogStarts(ctx context.Context, names []string, offsets []group.Offset) map[group.Partition]int64 {
-	const earliest = -2
-
 	starts := map[group.Partition]int64{}
 	partitionCounts := map[string]int32{}
 	for _, name := range names {
@@ -214,7 +213,7 @@ func (m *Mirror) readLogStarts(ctx context.Context, names []string, offsets []gr
 	timestamps := map[lag.TopicPartition]int64{}
 	for topic, count := range partitionCounts {
 		for index := range count {
-			timestamps[lag.TopicPartition{Topic: topic, Partition: index}] = earliest
+			timestamps[lag.TopicPartition{Topic: topic, Partition: index}] = listoffsets.Earliest
 		}
 	}
 
