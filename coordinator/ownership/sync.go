@@ -48,9 +48,7 @@ func (m *Machine) noteCommit(e *entry, c group.Change) {
 func (m *Machine) scheduleWrite(e *entry) {
 	m.markBehind(e)
 
-	// An older version that became active would hand a transactional group over without its changes.
-	if e.sync.overdue || m.Owner(e.id).Transactional() {
-		e.sync.overdue = true
+	if e.sync.overdue {
 		m.advanceSoon(e)
 	}
 

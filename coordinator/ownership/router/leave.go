@@ -288,7 +288,7 @@ func (rt *Router) checkInheritedLeaves(id string) error {
 }
 
 // waitForLeave handles a request for which isLeaving is true. A KIP-848 member that still has an epoch is fenced first,
-// so that it cannot be reading while it waits: an older version ignores the records, and may have let it rejoin.
+// so that it cannot be reading while it waits.
 func (rt *Router) waitForLeave(r *queue.Request, id string) {
 	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
