@@ -130,7 +130,12 @@ func New(c Config) (*Client, error) {
 	bounded := func(ctx context.Context, network, host string) (net.Conn, error) {
 		ctx, cancel := dns.WithTimeout(ctx, dialTimeout)
 		defer cancel()
-		return dialer(ctx, network, host)
+		conn, err := dialer(ctx, network, host)
+		if tcp, ok := conn.(*net.TCPConn); ok {
+			// Closing must discard unsent data, or the kernel would deliver an abandoned commit after a newer one.
+			_ = tcp.SetLinger(0)
+		}
+		return conn, err
 	}
 	opts := append(c.Security.Opts(bounded),
 		kgo.SeedBrokers(c.Seeds...),
