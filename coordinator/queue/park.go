@@ -69,6 +69,7 @@ func (s *Sessions) Park(r *Request, key string, until time.Time) {
 		until = now // Deadline cannot report the zero time
 	}
 	s.parked.add(waiter{session: s.open(r), deadline: until}, key)
+	r.parkOrder = cmp.Or(r.parkOrder, s.parked.count)
 }
 
 // Wake makes the requests that are now parked under key due immediately. They are submitted by the next Expire, not by
@@ -82,9 +83,11 @@ func (s *Sessions) Wake(key string) {
 }
 
 // unpark submits the parked requests that are woken or due. One that parks again waits at least for the next call.
+// They keep the order in which they first parked, so a request that its client has abandoned precedes its repetition.
 func (s *Sessions) unpark(now time.Time) {
 	due := append(s.woken, s.parked.takeDue(now)...)
 	s.woken = nil
+	slices.SortStableFunc(due, func(a, b *waitingSession) int { return cmp.Compare(a.first.parkOrder, b.first.parkOrder) })
 	for _, session := range due {
 		s.resume(session, s.Submit)
 	}

@@ -198,3 +198,19 @@ func TestSubmitDoesNotAllocate(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+// A client may have repeated its request on another connection. The abandoned one must not undo the effect of that.
+func TestParkedRequestsKeepTheOrderInWhichTheyFirstParked(t *testing.T) {
+	run(t, func(h *harness) {
+		h.Park(h.request("a1"), "g", time.Now().Add(time.Second))
+		h.Park(h.request("b1"), "g", time.Now().Add(time.Minute))
+		h.next["a1"] = func(r *Request) { h.Park(r, "g", time.Now().Add(time.Minute)) }
+		time.Sleep(time.Second)
+		h.expire()
+		h.expect("a1")
+
+		h.Wake("g")
+		h.expire()
+		h.expect("a1 b1")
+	})
+}
