@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // inOnePod runs test with a cluster of one pod, and a group that has a member there.
@@ -150,6 +151,31 @@ func TestThrottleNeedsForceToSlowAnotherGroup(t *testing.T) {
 		expectInOutput(t, refused.Stderr.String(), "group audit reads one of its topics", "--force")
 		r.throttle("--rate", "5", "--force")
 		expectInOutput(t, r.throttle("--rate", "off"), "--force")
+	})
+}
+
+func TestThrottleIgnoresAnotherGroupWhoseTopicsAreNotKnownYet(t *testing.T) {
+	inOnePod(t, func(t *testing.T, pod *sidecartest.Pod, r *backlogReader) {
+		client := pod.Client(kgo.ClientID(pod.Name))
+		defer client.Close()
+		join := func(member string) (*kmsg.JoinGroupResponse, error) {
+			req := &kmsg.JoinGroupRequest{Group: "audit", MemberID: member, ProtocolType: "consumer", SessionTimeoutMillis: 45_000,
+				RebalanceTimeoutMillis: 60_000, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}}}
+			return req.RequestWith(t.Context(), client)
+		}
+
+		// The first rebalance waits for the member id that is not used.
+		_, _ = join("")
+		second, err := join("")
+		if err != nil {
+			t.Fatal(err)
+		}
+		go join(second.MemberID)
+		wait.For(t, "the other group's first rebalance", func() bool {
+			return strings.Contains(pod.Output("groups", "list"), "PreparingRebalance")
+		})
+
+		r.throttle("--rate", "5")
 	})
 }
 

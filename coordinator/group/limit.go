@@ -108,10 +108,16 @@ func (s *State) groupWithSameClient(g *group) (other, clientID string) {
 		own[history.sender] = true
 	}
 
+	// subscribesTo would count every topic for a group whose subscriptions are not known yet.
 	topics := slices.Collect(g.machine().subscription())
+	sharesTopic := func(other *group) bool {
+		theirs := slices.Collect(other.machine().subscription())
+		return slices.ContainsFunc(theirs, func(topic string) bool { return slices.Contains(topics, topic) })
+	}
+
 	for _, id := range s.sortedGroups() {
 		for _, history := range s.groups[id].connectionHistories() {
-			if id != g.id && own[history.sender] && slices.ContainsFunc(topics, s.groups[id].machine().subscribesTo) {
+			if id != g.id && own[history.sender] && sharesTopic(s.groups[id]) {
 				return id, history.sender.clientID
 			}
 		}
