@@ -168,7 +168,7 @@ func TestOffsetHistoryFindsLostCommits(t *testing.T) {
 	p := groupPartition{"g", 0}
 	want := func(sent int, allowed ...int64) {
 		t.Helper()
-		for offset := int64(-1); offset < 6; offset++ {
+		for offset := int64(-1); offset < 7; offset++ {
 			if err := h.checkFetch(p, sent, offset); (err == nil) != slices.Contains(allowed, offset) {
 				t.Errorf("offset %d: got %v, want only %v to be allowed", offset, err, allowed)
 			}
@@ -201,11 +201,17 @@ func TestOffsetHistoryFindsLostCommits(t *testing.T) {
 	h.recover()
 	want(h.now(), 1, 2, 4)
 	h.acknowledge(h.send(p, 6))
-	want(h.now(), 1, 2, 4) // until Kafka has a commit from after the recovery
+	want(h.now(), 1, 2, 4, 6) // until Kafka has a commit from after the recovery
 	early = h.now()
 	h.seenUpstream(p, 6)
-	want(early, 1, 2, 4)
-	want(h.now(), 4)
+	want(early, 1, 2, 4, 6)
+	want(h.now(), 4, 6)
+
+	h.startRound()
+	h.startRound()
+	h.recover()
+	h.acknowledge(h.send(p, 5))
+	want(h.now(), 4, 5) // a recovery never takes a higher offset
 }
 
 func TestRecoveryMayLoseOnlyUnmirroredCommits(t *testing.T) {
