@@ -145,7 +145,7 @@ func (j *Judge) exceedsIdle(measure Measure, level float64) bool {
 		return margin{2, 20}.isExceeded(level, idle)
 	case measure.Kind == Writes:
 		return margin{1.3, 0.6}.isExceeded(level, idle)
-	case measure.Kind == AwakeThreads || isCompiler(measure.Thread):
+	case measure.Kind == AwakeThreads || isNoise(measure.Thread):
 		return false
 	}
 	return large.isExceeded(level, idle) || small.isSteadilyExceeded(levelsOf(measure, j.latest), idle)

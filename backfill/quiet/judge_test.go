@@ -32,8 +32,9 @@ func TestExcess(t *testing.T) {
 		"writes of a thread that polls": {
 			every(1, Sample{main: 10, writes: 22}), "it writes 22.0 times a second, against 2.0",
 		},
-		"Java's compiler": {every(1, Sample{{Wakeups, "C2 CompilerThre"}: 20}), ""},
-		"a computation":   {every(1, Sample{cpu: 900}), "it uses 900 ms of CPU"},
+		"Java's compiler":              {every(1, Sample{{Wakeups, "C2 CompilerThre"}: 20}), ""},
+		"the Java client's heartbeats": {every(1, Sample{{Wakeups, "kafka-coordinat"}: 12}), ""},
+		"a computation":                {every(1, Sample{cpu: 900}), "it uses 900 ms of CPU"},
 	} {
 		var j Judge
 		for range 10 {

@@ -39,7 +39,7 @@ func (s *Sampler) Sample(now time.Time, processes []Process) Sample {
 		for _, thread := range p.threads() {
 			name, wakeups := readThread(thread)
 			add(Measure{Wakeups, name}, thread, wakeups)
-			if wakeups > s.totals[counter{Wakeups, thread}] && !isCompiler(name) {
+			if wakeups > s.totals[counter{Wakeups, thread}] && !isNoise(name) {
 				sample[Measure{Kind: AwakeThreads}]++
 			}
 		}

@@ -12,8 +12,11 @@ import (
 // burstThreads is how many more threads than in any idle sample must be awake for a burst.
 const burstThreads = 8
 
-// isCompiler reports whether threads are Java's compilers. Those go on for minutes, and wake up least while they compile most.
-func isCompiler(thread string) bool { return strings.HasSuffix(thread, " CompilerThre") }
+// isNoise reports whether threads never run the application's code, and have no steady idle level. Java's compilers go on for
+// minutes. The Java client's heartbeat thread can stay at twice its first level, with the same heartbeats.
+func isNoise(thread string) bool {
+	return strings.HasSuffix(thread, " CompilerThre") || thread == "kafka-coordinat"
+}
 
 // poolOf returns a thread's name without its numbers.
 func poolOf(thread string) string {
@@ -25,7 +28,7 @@ func poolOf(thread string) string {
 func surplus(sample, idle Sample, factor float64) (total float64) {
 	byPool := map[string]float64{}
 	for measure, level := range sample {
-		if measure.Kind == Wakeups && !isCompiler(measure.Thread) {
+		if measure.Kind == Wakeups && !isNoise(measure.Thread) {
 			byPool[poolOf(measure.Thread)] += max(0, level-factor*idle[measure])
 		}
 	}
