@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -159,7 +160,6 @@ func (l *redpandaLog) partition(index int32) []redpandaEntry {
 }
 
 func (l *redpandaLog) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
-	const latest, earliest = -1, -2
 	if len(req.Topics) != 1 || req.Topics[0].Topic != group.OffsetsTopic {
 		return
 	}
@@ -170,9 +170,9 @@ func (l *redpandaLog) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListO
 		p := kmsg.NewListOffsetsResponseTopicPartition()
 		p.Partition = wanted.Partition
 		switch wanted.Timestamp {
-		case earliest:
+		case listoffsets.Earliest:
 			p.Offset = 0
-		case latest:
+		case listoffsets.Latest:
 			p.Offset = int64(len(entries))
 		default:
 			isLateEnough := func(e redpandaEntry) bool { return e.millis >= wanted.Timestamp }

@@ -20,8 +20,6 @@ const (
 	fetchWaitMillis = 500
 	requestTimeout  = 15 * time.Second // including retries
 	retryInterval   = 250 * time.Millisecond
-
-	latest, earliest = -1, -2 // timestamps of ListOffsets
 )
 
 // ErrHidden means that the cluster has no offsets topic, or does not show it to clients.
@@ -67,8 +65,8 @@ func (b *recordBuffer) PutRecords([]kgo.Record) {}
 // Open finds the partition that holds a group's commits.
 func Open(ctx context.Context, client Client, id string) (l *Log, err error) {
 	l = &Log{client: client, group: id}
-	if l.start, err = l.listOffset(ctx, earliest); err == nil {
-		l.end, err = l.listOffset(ctx, latest)
+	if l.start, err = l.listOffset(ctx, listoffsets.Earliest); err == nil {
+		l.end, err = l.listOffset(ctx, listoffsets.Latest)
 	}
 	return l, err
 }

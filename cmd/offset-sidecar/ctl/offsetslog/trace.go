@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -13,7 +14,7 @@ func (l *Log) HasSeenGroup() bool { return l.seenGroup }
 // SearchGroup reads the partition from its start, and reports whether it has any commit of the group.
 func (l *Log) SearchGroup(ctx context.Context) (bool, error) {
 	// The group may have made its first commit since the log was opened.
-	end, err := l.listOffset(ctx, latest)
+	end, err := l.listOffset(ctx, listoffsets.Latest)
 	if err != nil {
 		return false, err
 	}
