@@ -287,8 +287,8 @@ func (rt *Router) checkInheritedLeaves(id string) error {
 	return nil
 }
 
-// waitForLeave handles a request for which isLeaving is true. A KIP-848 member that still has an epoch is fenced first,
-// so that it cannot be reading while it waits.
+// waitForLeave handles a request for which isLeaving is true. A KIP-848 member still has an epoch if it has missed the
+// response that fenced it. It is fenced again, so that it cannot be reading while it waits.
 func (rt *Router) waitForLeave(r *queue.Request, id string) {
 	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
