@@ -124,7 +124,9 @@ func TestMigrationsHaveAnElementForEachGroup(t *testing.T) {
 func TestActionsOfTheLocalSidecarHaveJSON(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		pod := program.StartCluster(t, 3).Active()
-		expectKey(t, pod.Command("trace", "g", "-o", "json"), exit.Failed, "outcome", "failed")
+		refused := pod.Command("trace", "g", "-o", "json")
+		expectKey(t, refused, exit.Failed, "outcome", "failed")
+		expectInOutput(t, refused.Stderr.String(), "offset-sidecar: tracing is not enabled")
 		expectKey(t, pod.Command("handover", "-o", "json"), exit.OK, "outcome", "done")
 		expectKey(t, pod.Command("shutdown", "-o", "json"), exit.OK, "message", "stopped")
 		pod.AwaitExit() // a signal would count as the second one

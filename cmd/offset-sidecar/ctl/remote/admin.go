@@ -131,6 +131,9 @@ func adminError(from hostnet.Host, addr string, err error) error {
 	if status := notFound(err); status != nil && !status.NoSuchRoute() {
 		return NoGroupError(fmt.Sprintf("--admin %s: %s", addr, status.Text))
 	}
+	if status, ok := errors.AsType[*admin.StatusError](err); ok && status.Code == http.StatusConflict {
+		return errors.New(status.Text)
+	}
 	return fmt.Errorf("request to --admin %s failed: %w", addr, err)
 }
 
