@@ -106,7 +106,8 @@ func TestThrottleHasAPlanAndAnUndo(t *testing.T) {
 			}
 		}
 
-		expectInOutput(t, r.throttle("--rate", "1000", "--until", "1m", "--user", "bob"), "by ann: slow database",
+		expectInOutput(t, r.throttle("--rate", "1000", "--until", "1m", "--user", "bob"),
+			"The previous limit was 50 records a second", "by ann: slow database",
 			"warning: the replaced limit of 50 records a second by ann would have lasted longer")
 	})
 }

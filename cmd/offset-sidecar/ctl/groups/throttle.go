@@ -166,7 +166,7 @@ func (t *throttleChange) printChange(old *group.Limit) {
 		return
 	}
 
-	phrase.Fprintf(out, "This ends the limit of %s\n", report.DescribeLimit(old))
+	phrase.Fprintf(out, "The previous limit was %s\n", report.DescribeLimit(old))
 	if t.cmd.Rate > 0 && old.Outlasts(t.cmd.Until) {
 		t.announceWarning("until", fmt.Sprintf("the replaced limit of %s%s would have lasted longer, and does not "+
 			"come back: from %s on, the group has no limit", report.FormatLimit(old.Rate),
