@@ -3,6 +3,7 @@ package groups_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/devkafka"
@@ -35,6 +36,10 @@ func TestGroupsCommandsNeedOneAddress(t *testing.T) {
 		}
 		g.expect("delete g --admin "+admin, exit.Failed, "worker-7.*last heartbeat")
 		g.expect("undo g --to 0s --source kafka --admin "+admin, exit.Failed, "not mirrored")
+
+		// The history cannot tell a group without commits from one whose commits it has thinned out.
+		time.Sleep(time.Minute)
+		g.expect("undo g --to 0s --admin "+admin, exit.OK, "older than that time.\nIf it has dropped later ones")
 	})
 }
 
