@@ -4,7 +4,7 @@ version: 2
 project_name: offset-sidecar
 
 snapshot:
-  version_template: 0.9.0
+  version_template: 0.10.0
 
 before:
   hooks:

@@ -10,7 +10,7 @@ import (
 )
 
 // sourceVersion is the version of this source tree.
-const sourceVersion = "0.9.0"
+const sourceVersion = "0.10.0"
 
 // The linker can set these, with -X main.version= and -X main.revision=.
 var version, revision string
