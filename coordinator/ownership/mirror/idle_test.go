@@ -75,15 +75,14 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 				w.ExpectUpstreamOffset(500)
 				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "500")
 				w.Upstream.MustRequest(t, commit("orders", offset))
-				limit := time.Second
 				switch how {
 				case "join":
 					w.joinLocally("g")
 				case "commit elsewhere":
-					limit += 3 * time.Second // the fetch waits for the claim that this commit causes
+					// A partition's first commit waits for Kafka, and so for the 3 s that its claim takes.
 					other := commit("orders", 7).(*kmsg.OffsetCommitRequest)
 					other.Topics[0].Partitions[0].Partition = 1
-					w.ExpectEqual(w.SubmitAndWait(other, time.Second), "NONE")
+					w.ExpectEqual(w.SubmitAndWait(other, 4*time.Second), "NONE")
 				case "failover":
 					w.Failover()
 				case "restart":
@@ -91,7 +90,7 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 				case "a day":
 					time.Sleep(30 * time.Hour)
 				}
-				if got := w.SubmitAndWait(fetch(), limit); got != fmt.Sprint(offset) {
+				if got := w.SubmitAndWait(fetch(), time.Second); got != fmt.Sprint(offset) {
 					t.Errorf("%s: the group resumes from %s, want %d", how, got, offset)
 				}
 				time.Sleep(time.Minute)
