@@ -70,6 +70,9 @@ func TestMetricsAndTracesCoverFailover(t *testing.T) {
 		}
 	}()
 	rig.WaitCaughtUp(t, rig.NewAdmin(t, follower.Addr()), "watched", orders)
+
+	// Only a limited group has the metric of its limit.
+	rig.RunCLI(t, []string{"groups", "throttle", "watched", "--rate", "1000", "--bootstrap", follower.Addr(), "--execute"})
 	wait.NoError(t, func() error { return checkQueries(prometheus, grafanaQueries(t)) })
 	wait.NoError(t, func() error { return checkQueries(prometheus, alertMetrics(t)) })
 
@@ -83,6 +86,7 @@ func TestMetricsAndTracesCoverFailover(t *testing.T) {
 			checkQueries(prometheus, []string{
 				`offset_sidecar_active == 1 and offset_sidecar_voters_alive - 1 <= offset_sidecar_voters / 2`,
 				`sum(offset_sidecar_active) == 1`,
+				`sum(offset_sidecar_group_rate_limit{group="watched"}) == 1000`,
 				`sum(offset_sidecar_group_lag_sum{group="watched"}) == 0`,
 				fmt.Sprintf(`up{instance="%s"} == 0`, before.HTTPAddr()),
 			}))
