@@ -4,12 +4,14 @@ package limits
 
 import (
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/IBM/sarama"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/bigkafka"
@@ -102,7 +104,9 @@ func TestLargeClusterFitsInLittleMemory(t *testing.T) {
 					return
 				}
 				defer client.Close()
-				if topics, _ := client.Topics(); len(topics) != bigkafka.Large.Topics+2 {
+				topics, _ := client.Topics()
+				topics = slices.DeleteFunc(topics, func(name string) bool { return strings.HasPrefix(name, lookup.OwnPrefix) })
+				if len(topics) != bigkafka.Large.Topics+2 { // with orders and the offsets topic
 					t.Errorf("got %d topics, want all", len(topics))
 				}
 			})
