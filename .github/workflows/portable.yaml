@@ -13,7 +13,7 @@ permissions:
 jobs:
   portable:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v7
         with:
