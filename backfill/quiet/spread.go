@@ -12,8 +12,9 @@ import (
 // burstThreads is how many more threads than in any idle sample must be awake for a burst.
 const burstThreads = 8
 
-// isNoise reports whether threads never run the application's code, and have no steady idle level. Java's compilers go on for
-// minutes. The Java client's heartbeat thread can stay at twice its first level, with the same heartbeats.
+// isNoise reports whether threads never run the application's code, and have no steady idle level. Java's compilers work for
+// minutes. The Java client's heartbeat thread can wake up twice as often as at first, without sending more heartbeats.
+// Linux cuts a thread's name to 15 bytes.
 func isNoise(thread string) bool {
 	return strings.HasSuffix(thread, " CompilerThre") || thread == "kafka-coordinat"
 }

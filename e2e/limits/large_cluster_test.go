@@ -106,7 +106,7 @@ func TestLargeClusterFitsInLittleMemory(t *testing.T) {
 				defer client.Close()
 				topics, _ := client.Topics()
 				topics = slices.DeleteFunc(topics, func(name string) bool { return strings.HasPrefix(name, lookup.OwnPrefix) })
-				if len(topics) != bigkafka.Large.Topics+2 { // with orders and the offsets topic
+				if len(topics) != bigkafka.Large.Topics+2 { // with "orders" and __consumer_offsets
 					t.Errorf("got %d topics, want all", len(topics))
 				}
 			})

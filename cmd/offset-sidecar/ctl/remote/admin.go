@@ -131,6 +131,7 @@ func adminError(from hostnet.Host, addr string, err error) error {
 	if status := notFound(err); status != nil && !status.NoSuchRoute() {
 		return NoGroupError(fmt.Sprintf("--admin %s: %s", addr, status.Text))
 	}
+	// A conflict is the sidecar's own refusal, which names its cause.
 	if status, ok := errors.AsType[*admin.StatusError](err); ok && status.Code == http.StatusConflict {
 		return errors.New(status.Text)
 	}
