@@ -42,6 +42,9 @@ const (
 
 const noBroker = math.MaxInt32
 
+// retryBackoff returns the pause after a request has been tried that many times.
+func retryBackoff(tries int) time.Duration { return time.Duration(tries) * 10 * time.Millisecond }
+
 // Config configures a [Client].
 type Config struct {
 	Seeds    []string // host:port; all are tried, and names are resolved on every dial
@@ -53,7 +56,7 @@ type Config struct {
 	// Dialer opens connections. If it is nil, dns.System.Dial is used.
 	Dialer auth.DialFunc
 	// WriteDeadline, if set, returns until when [Client.Request] may delete offsets, or commit them without a
-	// member id. The first such request after that time calls it again, and is sent unless it returns an error.
+	// member id. Each such request calls it last, and is not sent if it returns an error.
 	WriteDeadline func(context.Context) (time.Time, error)
 }
 
@@ -86,6 +89,7 @@ type Client struct {
 	dial         auth.DialFunc
 	relays       relayPool
 	urgentSlots  chan struct{} // one token for each urgent request with a connection of its own
+	writeQueues  sync.Map      // of *writeQueue, by address; cleared when the brokers change
 	refreshNow   chan struct{}
 	closed       chan struct{}
 
@@ -146,7 +150,7 @@ func New(c Config) (*Client, error) {
 		kgo.MetadataMinAge(minRefreshInterval),
 		kgo.RequestRetries(max(requestRetries, 2*len(c.Seeds))),
 		kgo.RetryTimeout(requestTimeout),
-		kgo.RetryBackoffFn(func(tries int) time.Duration { return time.Duration(tries) * 10 * time.Millisecond }),
+		kgo.RetryBackoffFn(retryBackoff),
 		kgo.RequestTimeoutOverhead(dialTimeout),
 		kgo.BrokerMaxReadBytes(maxResponseBytes),
 		kgo.MaxDecompressBatchBytes(maxBatchBytes),
@@ -184,11 +188,7 @@ func New(c Config) (*Client, error) {
 		if err := client.groupClients.checkDial(addr); err != nil {
 			return nil, err
 		}
-		conn, err := client.dial(ctx, network, addr)
-		if err != nil || c.WriteDeadline == nil {
-			return conn, err
-		}
-		return &guardedConn{Conn: conn, renew: c.WriteDeadline}, nil
+		return client.dial(ctx, network, addr)
 	}
 	client.groupClients.opts = append(slices.Clone(opts),
 		kgo.Dialer(dialListed), kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groupClients))
@@ -446,6 +446,7 @@ func (c *Client) updateBrokers(resp *kmsg.MetadataResponse, requested time.Time)
 		}
 		c.groupClients.setSeeds(c.seedsWith(next.Brokers))
 		c.groupClients.setDeparted(addrsOf(before.Brokers), addrsOf(next.Brokers))
+		c.writeQueues.Clear()
 	}
 	// kgo keeps using a coordinator that has a new address or is cut off from its cluster, until its own broker list
 	// shows that. A cut-off broker may answer that refresh, so repeat it while requests fail.

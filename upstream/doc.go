@@ -19,7 +19,8 @@
 // arrives, without its partitions.
 //
 // Requests have short timeouts, and Metadata requests are hedged, unless the whole cluster has proved slow (slow.go).
-// Those that a client may be waiting for get a connection of their own (urgent.go).
+// Those that a client may be waiting for get a connection of their own (urgent.go). So do the writes that Kafka
+// cannot fence (unfenced.go).
 //
 // [Client.Decide] holds an election in an upstream topic. Only it and [Client.CreateOwnTopic] create one.
 //

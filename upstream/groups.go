@@ -32,7 +32,7 @@ func groupVersions() *kversion.Versions {
 // may contain Kafka error codes. If there is no usable response, the error is [ErrLoginRequired], [ErrLoginRejected],
 // [auth.ErrThrottled], [api.ErrUndecodable], UNSUPPORTED_VERSION if the upstream lacks the API, or a network error.
 //
-// The caller must not modify req afterwards, because it may still be in use if ctx is done.
+// A deletion must name one group. The caller must not modify req afterwards, because it may still be in use if ctx is done.
 func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if err := ctx.Err(); err != nil { // kgo would still look up the coordinator, in goroutines that outlive the call
 		return nil, err
@@ -98,6 +98,9 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	}
 	if response, err := c.sendUrgently(ctx, req); !errors.Is(err, errUsualWay) {
 		return response, err
+	}
+	if isUnfenced(req) {
+		return c.sendUnfenced(ctx, req)
 	}
 	if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && len(fetch.Topics) > 0 {
 		req = withDummyTopicIDs(fetch)

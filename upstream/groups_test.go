@@ -169,7 +169,7 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 			return api.ErrorResponse(req, 0)
 		})
 		commit := func() error {
-			_, err := w.client.Request(w.t.Context(), &kmsg.OffsetCommitRequest{Group: "g"})
+			_, err := w.client.Request(w.t.Context(), &kmsg.OffsetCommitRequest{Group: "g", MemberID: "placeholder"})
 			return err
 		}
 		w.run()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/dns"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -23,9 +24,10 @@ const maxUrgentRequests = 16
 // errUsualWay means that an urgent request must be sent like any other.
 var errUsualWay = errors.New("the request has no connection of its own")
 
-// urgentVersions has the requests that can be urgent, with their versions in groupVersions.
-var urgentVersions = map[kmsg.Key]int16{
+// aloneVersions has the requests that can have a connection to themselves, with their versions in groupVersions.
+var aloneVersions = map[kmsg.Key]int16{
 	kmsg.OffsetCommit: 8, kmsg.OffsetFetch: 7, kmsg.FindCoordinator: 3, kmsg.Heartbeat: 4, kmsg.DescribeGroups: 5,
+	kmsg.DeleteGroups: 2, kmsg.OffsetDelete: 0,
 }
 
 // takeUrgentSlot reports whether one more request may have its own connection. The caller must then free the slot.
@@ -42,7 +44,7 @@ func (c *Client) freeUrgentSlot() { <-c.urgentSlots }
 
 // sendUrgently sends a request for one group to its coordinator, or returns errUsualWay.
 func (c *Client) sendUrgently(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	_, isSupported := urgentVersions[kmsg.Key(req.Key())]
+	_, isSupported := aloneVersions[kmsg.Key(req.Key())]
 	if !isSupported || !api.IsUrgent(ctx) {
 		return nil, errUsualWay
 	}
@@ -55,13 +57,13 @@ func (c *Client) sendUrgently(ctx context.Context, req kmsg.Request) (kmsg.Respo
 	if err != nil {
 		return nil, errUsualWay
 	}
-	response, err := c.exchangeAlone(ctx, addr, req)
+	response, err := c.exchangeUrgently(ctx, addr, req)
 	if err != nil && !errors.Is(err, errNoUrgentSlot) {
 		c.relays.noteOutcome(group, addr, req, nil)
 	}
 
 	// The usual way would take as long again, and a commit that has timed out may still arrive.
-	if errors.Is(err, os.ErrDeadlineExceeded) {
+	if errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, errConnect) {
 		return nil, err
 	}
 	if err != nil {
@@ -80,30 +82,37 @@ func (c *Client) sendUrgently(ctx context.Context, req kmsg.Request) (kmsg.Respo
 func (c *Client) askAnyBroker(ctx context.Context, req *kmsg.FindCoordinatorRequest) (kmsg.Response, error) {
 	if api.IsUrgent(ctx) {
 		_, addr := c.patientTarget()
-		if response, err := c.exchangeAlone(ctx, addr, req); err == nil {
+		if response, err := c.exchangeUrgently(ctx, addr, req); err == nil {
 			return response, nil
 		}
 	}
-	return c.groupClients.get().Request(ctx, req)
+	return c.sendPooled(ctx, req)
 }
 
-var errNoUrgentSlot = errors.New("too many urgent requests")
+// These errors mean that a request has not been sent.
+var (
+	errNoUrgentSlot = errors.New("too many urgent requests")
+	errConnect      = errors.New("connect")
+)
 
-// exchangeAlone sends one of urgentVersions on a connection that carries nothing else.
-func (c *Client) exchangeAlone(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error) {
+// exchangeUrgently is exchangeAlone within maxUrgentRequests.
+func (c *Client) exchangeUrgently(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error) {
 	if !c.takeUrgentSlot() {
 		return nil, errNoUrgentSlot
 	}
 	defer c.freeUrgentSlot()
+	return c.exchangeAlone(ctx, addr, req)
+}
 
+// exchangeAlone sends one of aloneVersions on a connection that carries nothing else.
+func (c *Client) exchangeAlone(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error) {
 	for {
 		// TLS and a login take several round trips.
 		dialCtx, cancel := dns.WithTimeout(ctx, requestTimeout+c.ExtraWait())
 		conn, isNew, err := c.relayConnTo(dialCtx, addr)
 		cancel()
 		if err != nil {
-			// The cause is not wrapped, because a timeout would mean that the request may have been sent.
-			return nil, fmt.Errorf("connect: %v", err)
+			return nil, fmt.Errorf("%w: %w", errConnect, err)
 		}
 
 		// The broker may have closed the connection while it was idle.
@@ -116,8 +125,14 @@ func (c *Client) exchangeAlone(ctx context.Context, addr string, req kmsg.Reques
 
 // exchangeOn sends a request on a connection, and then closes that or returns it to the pool.
 func (c *Client) exchangeOn(ctx context.Context, conn *relayConn, req kmsg.Request) (_ kmsg.Response, err error) {
+	newest, isServed := conn.versions[req.Key()]
+	if !isServed {
+		c.relays.put(conn)
+		return nil, kerr.UnsupportedVersion
+	}
+
 	var sendBy time.Time
-	if c.config.WriteDeadline != nil && isUnfencedRequest(req) {
+	if c.config.WriteDeadline != nil && isUnfenced(req) {
 		if sendBy, err = c.config.WriteDeadline(ctx); err != nil {
 			c.relays.put(conn)
 			return nil, err
@@ -126,7 +141,7 @@ func (c *Client) exchangeOn(ctx context.Context, conn *relayConn, req kmsg.Reque
 
 	ctx, cancel := context.WithTimeout(ctx, c.pace.timeout(requestTimeout+c.ExtraWait()))
 	defer cancel()
-	req.SetVersion(min(urgentVersions[kmsg.Key(req.Key())], conn.versions[req.Key()]))
+	req.SetVersion(min(aloneVersions[kmsg.Key(req.Key())], newest))
 	sentAt := time.Now()
 	response, err := conn.roundTrip(ctx, c.config.ClientID, req, sendBy)
 	if err != nil {
