@@ -32,7 +32,8 @@ func groupVersions() *kversion.Versions {
 // may contain Kafka error codes. If there is no usable response, the error is [ErrLoginRequired], [ErrLoginRejected],
 // [auth.ErrThrottled], [api.ErrUndecodable], UNSUPPORTED_VERSION if the upstream lacks the API, or a network error.
 //
-// A deletion must name one group. The caller must not modify req afterwards, because it may still be in use if ctx is done.
+// A DeleteGroups must name exactly one group. The caller must not modify req afterwards, because it may still be in use
+// if ctx is done.
 func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if err := ctx.Err(); err != nil { // kgo would still look up the coordinator, in goroutines that outlive the call
 		return nil, err
@@ -42,7 +43,7 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 		// Amazon MSK also says this on a connection whose credentials have expired. A denial lets a group start without
 		// its offsets, so it counts only if a recent login gets it too.
 		if c.security.UsesSASL() && c.groupClients.renew() {
-			c.relays.closeIdle()
+			c.relays.renew()
 		}
 		response, err = c.sendUntilDone(ctx, req)
 	}

@@ -134,6 +134,11 @@ func TestRequestsNeedNoSeedOnceBrokersAreKnown(t *testing.T) {
 
 // A broker that is cut off from its cluster accepts connections and still lists itself, but cannot store a commit.
 func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
+	t.Run("with a member", func(t *testing.T) { commitToCutOffCoordinator(t, "placeholder") })
+	t.Run("without one", func(t *testing.T) { commitToCutOffCoordinator(t, "") })
+}
+
+func commitToCutOffCoordinator(t *testing.T, member string) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(2)
 		var cutOff atomic.Bool
@@ -169,7 +174,7 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 			return api.ErrorResponse(req, 0)
 		})
 		commit := func() error {
-			_, err := w.client.Request(w.t.Context(), &kmsg.OffsetCommitRequest{Group: "g", MemberID: "placeholder"})
+			_, err := w.client.Request(w.t.Context(), &kmsg.OffsetCommitRequest{Group: "g", MemberID: member})
 			return err
 		}
 		w.run()
@@ -181,6 +186,13 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 		cutOff.Store(true)
 		w.client.RequestRefresh()
 		time.Sleep(15 * time.Second) // past refuseDepartedFor, so that only a refresh can help
+		if member == "" {
+			// It does not use the group client, and knows that the broker has left.
+			if err := commit(); err != nil {
+				w.t.Error(err)
+			}
+			return
+		}
 		if commit() == nil {
 			w.t.Fatal("the cut-off broker stored a commit")
 		}

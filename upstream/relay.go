@@ -30,8 +30,8 @@ const (
 	// names itself as the coordinator and serves old offsets, but cannot write. So only a successful commit or
 	// rebalance renews the entry.
 	coordinatorCacheTTL = 15 * time.Second
-	// expiredCoordinatorTTL is how much longer the entry is kept for urgent requests. Like kgo, they trust it as long as
-	// its broker is listed.
+	// expiredCoordinatorTTL is how much longer the entry is kept for urgent requests and unfenced writes. Like kgo,
+	// they trust it as long as its broker is listed.
 	expiredCoordinatorTTL = time.Minute
 )
 
@@ -45,6 +45,7 @@ type relayPool struct {
 	idle         []*relayConn                 // most recently used last
 	coordinators map[string]cachedCoordinator // by group
 	sweptAt      time.Time                    // when the expired coordinators were last removed
+	renewedAt    time.Time                    // older connections may have an expired login
 	closed       bool
 
 	pacing      chan struct{} // held by the first request that waits in getPaced
@@ -65,6 +66,7 @@ type relayConn struct {
 	net.Conn
 	addr     string
 	versions map[int16]int16 // the broker's maximum version, by API key
+	dialedAt time.Time
 	lastUsed time.Time
 	retireAt time.Time // well before the broker ends the SASL session (KIP-368); zero for never
 }
@@ -76,7 +78,11 @@ type relayConn struct {
 func (c *Client) Relay(
 	ctx context.Context, clientID, group string, req kmsg.Request, sendBy time.Time,
 ) (kmsg.Response, error) {
-	addr, err := c.coordinatorOf(ctx, group)
+	lookUp := c.coordinatorOf
+	if api.IsUrgent(ctx) {
+		lookUp = c.lastCoordinatorOf
+	}
+	addr, err := lookUp(ctx, group)
 	if err != nil {
 		return nil, fmt.Errorf("find upstream group coordinator: %w", err)
 	}
@@ -103,14 +109,17 @@ func (c *Client) Relay(
 	}
 }
 
-func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error) {
-	c.relays.mu.Lock()
-	cached, known := c.relays.coordinators[group]
-	c.relays.mu.Unlock()
-	if known && time.Now().Before(cached.until) {
+// lastCoordinatorOf is like coordinatorOf, but accepts an expired address while its broker is listed.
+func (c *Client) lastCoordinatorOf(ctx context.Context, group string) (string, error) {
+	if cached := c.relays.cachedFor(group); time.Since(cached.until) < expiredCoordinatorTTL && c.isListed(cached.addr) {
 		return cached.addr, nil
 	}
-	if known && api.IsUrgent(ctx) && time.Since(cached.until) < expiredCoordinatorTTL && c.isListed(cached.addr) {
+	return c.coordinatorOf(ctx, group)
+}
+
+// coordinatorOf returns the address of a group's coordinator.
+func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error) {
+	if cached := c.relays.cachedFor(group); time.Now().Before(cached.until) {
 		return cached.addr, nil
 	}
 
@@ -123,7 +132,8 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	defer c.relays.mu.Unlock()
 	now := time.Now()
 	c.relays.forgetExpiredCoordinators(now)
-	if cached := c.relays.coordinators[group]; now.Before(cached.until) { // a concurrent lookup finished first
+	cached := c.relays.coordinators[group]
+	if now.Before(cached.until) { // a concurrent lookup finished first
 		return cached.addr, nil
 	}
 	if c.relays.coordinators == nil {
@@ -137,7 +147,14 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	return addr, nil
 }
 
-// forgetExpiredCoordinators removes those that not even an urgent request may use. It does so at most once a second,
+// cachedFor returns a group's entry, or the zero value.
+func (r *relayPool) cachedFor(group string) cachedCoordinator {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.coordinators[group]
+}
+
+// forgetExpiredCoordinators removes those that not even lastCoordinatorOf may use. It does so at most once a second,
 // because thousands of new groups may each call it. The caller holds mu.
 func (r *relayPool) forgetExpiredCoordinators(now time.Time) {
 	if now.Sub(r.sweptAt) < time.Second {
@@ -217,7 +234,7 @@ func coordinatorGone(response kmsg.Response) (gone bool) {
 func (r *relayPool) put(conn *relayConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closed {
+	if r.closed || conn.dialedAt.Before(r.renewedAt) {
 		_ = conn.Close()
 		return
 	}
@@ -268,12 +285,14 @@ func (r *relayPool) close() {
 	r.mu.Lock()
 	r.closed = true
 	r.mu.Unlock()
-	r.closeIdle()
+	r.renew()
 }
 
-func (r *relayPool) closeIdle() {
+// renew closes the idle connections, and the others when their requests end.
+func (r *relayPool) renew() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.renewedAt = time.Now()
 	for _, conn := range r.idle {
 		_ = conn.Close()
 	}
@@ -290,6 +309,7 @@ func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn,
 	if conn != nil {
 		return conn, false, nil
 	}
+	dialedAt := time.Now()
 	raw, err := c.dial(ctx, "tcp", addr)
 	if err != nil {
 		return nil, true, err
@@ -299,7 +319,7 @@ func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn,
 		_ = raw.Close()
 		return nil, true, err
 	}
-	conn = &relayConn{Conn: raw, addr: addr}
+	conn = &relayConn{Conn: raw, addr: addr, dialedAt: dialedAt}
 	if !expiry.IsZero() {
 		conn.retireAt = time.Now().Add(time.Until(expiry) / 2)
 	}

@@ -17,22 +17,28 @@ import (
 // such a write could wait at the broker for seconds, and then undo a newer one of the next active sidecar. So it waits
 // in the sidecar instead, until it has a connection to itself, and only then asks for Config.WriteDeadline.
 
-// maxUnfencedWrites limits how many are in flight to one broker, apart from urgent ones.
-const maxUnfencedWrites = 4
+// maxUnfencedWrites limits how many are in flight to one broker, apart from urgent ones. At a round trip of 80 ms,
+// that allows 200 a second.
+const maxUnfencedWrites = 16
 
 // isUnfenced reports whether a request changes offsets without naming a member.
 func isUnfenced(req kmsg.Request) bool {
-	commit, commits := req.(*kmsg.OffsetCommitRequest)
-	return api.TraitsOf(req).WritesOffsets && (!commits || commit.MemberID == "")
+	switch req := req.(type) {
+	case *kmsg.OffsetCommitRequest:
+		return req.MemberID == ""
+	case *kmsg.OffsetDeleteRequest, *kmsg.DeleteGroupsRequest:
+		return true
+	}
+	return false
 }
 
 // writeQueue is where the unfenced writes for one broker wait.
 type writeQueue struct {
 	slots       chan struct{}         // one token for each write in flight
-	lastTimeout atomic.Pointer[error] // nil before the first
+	lastTimeout atomic.Pointer[error] // nil until a write has timed out
 }
 
-// sendUnfenced sends an unfenced write for one group, and again while its coordinator is moving.
+// sendUnfenced sends an unfenced write for one group, and again while its coordinator is moving or restarting.
 func (c *Client) sendUnfenced(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	for tries := 1; ; tries++ {
 		response, err := c.tryUnfenced(ctx, req)
@@ -50,7 +56,7 @@ func (c *Client) sendUnfenced(ctx context.Context, req kmsg.Request) (kmsg.Respo
 
 func (c *Client) tryUnfenced(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	group := api.GroupsOf(req)[0]
-	addr, err := c.coordinatorOf(ctx, group)
+	addr, err := c.lastCoordinatorOf(ctx, group)
 	if err != nil {
 		return nil, err
 	}

@@ -12,16 +12,22 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
+func memberlessCommit(group string) *kmsg.OffsetCommitRequest {
+	topic := kmsg.OffsetCommitRequestTopic{Topic: "orders", Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, 1)}
+	return &kmsg.OffsetCommitRequest{Group: group, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{topic}}
+}
+
 // forEachUnfenced runs test with each kind of request that Kafka cannot fence, and a cluster of one broker.
 func forEachUnfenced(t *testing.T, test func(w *fixture, req kmsg.Request)) {
 	for _, req := range []kmsg.Request{
-		&kmsg.OffsetCommitRequest{Group: "g", Generation: -1},
+		memberlessCommit("g"),
 		&kmsg.OffsetDeleteRequest{Group: "g"},
 		&kmsg.DeleteGroupsRequest{Groups: []string{"g"}},
 	} {
@@ -57,7 +63,9 @@ func (w *fixture) respondAfter(key int16, delay time.Duration, started func()) {
 	w.kafka.ControlKey(key, func(req kmsg.Request) (kmsg.Response, error, bool) {
 		w.kafka.KeepControl()
 		started()
-		w.kafka.SleepControl(func() { time.Sleep(delay) })
+		if delay > 0 {
+			w.kafka.SleepControl(func() { time.Sleep(delay) })
+		}
 		return api.ErrorResponse(req, 0), nil, true
 	})
 }
@@ -68,7 +76,7 @@ func commitEach(ctx context.Context, client *upstream.Client, n int) int {
 	var all sync.WaitGroup
 	for i := range n {
 		all.Go(func() {
-			if _, err := client.Request(ctx, &kmsg.OffsetCommitRequest{Group: fmt.Sprint("g", i), Generation: -1}); err != nil {
+			if _, err := client.Request(ctx, memberlessCommit(fmt.Sprint("g", i))); err != nil {
 				failed.Add(1)
 			}
 		})
@@ -135,8 +143,8 @@ func TestUnfencedWritesDoNotWaitBehindOtherRequests(t *testing.T) {
 
 func TestUnfencedWritesThatAwaitTheirTurnEndWithTheActivation(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
-		w.startCluster(1)
-		replacedAt := time.Now().Add(950 * time.Millisecond)
+		w.startCluster(1, kfake.SleepOutOfOrder())
+		replacedAt := time.Now().Add(450 * time.Millisecond)
 		client := w.clientActiveUntil(replacedAt)
 		defer client.Close()
 		var late atomic.Int32
@@ -146,17 +154,17 @@ func TestUnfencedWritesThatAwaitTheirTurnEndWithTheActivation(t *testing.T) {
 			}
 		})
 
-		// Four at a time, for a second.
-		if failed := commitEach(w.t.Context(), client, 100); failed != 60 || late.Load() > 0 {
-			w.t.Errorf("%d commits failed, want 60; %d were executed after their sender was replaced", failed, late.Load())
+		// Sixteen at a time, five times.
+		if failed := commitEach(w.t.Context(), client, 100); failed != 20 || late.Load() > 0 {
+			w.t.Errorf("%d commits failed, want 20; %d were executed after their sender was replaced", failed, late.Load())
 		}
 	})
 }
 
 func TestUnfencedWritesWaitAsLongAsTheBrokerResponds(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
-		w.startCluster(1)
-		w.respondAfter(kmsg.OffsetCommit.Int16(), time.Second, func() {})
+		w.startCluster(1, kfake.SleepOutOfOrder())
+		w.respondAfter(kmsg.OffsetCommit.Int16(), 3*time.Second, func() {})
 		if failed := commitEach(w.t.Context(), w.client, 100); failed > 0 {
 			w.t.Errorf("%d commits failed", failed)
 		}
@@ -208,13 +216,73 @@ func TestUnfencedWritesFollowTheCoordinator(t *testing.T) {
 			codes = codes[1:]
 			return api.ErrorResponse(req, code), nil, true
 		})
-		if commit, isCommit := req.(*kmsg.OffsetCommitRequest); isCommit {
-			commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "t", Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, 1)}}
-		}
 
 		response, err := w.client.Request(w.t.Context(), req)
 		if err != nil || api.FirstError(response) != 0 {
 			w.t.Errorf("response %+v, error %v", response, err)
+		}
+	})
+}
+
+func TestOccasionalUnfencedWritesLookUpTheirCoordinatorOnce(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1)
+		w.runUntilReady()
+		w.respondAfter(kmsg.OffsetCommit.Int16(), 0, func() {})
+		var lookups atomic.Int32
+		w.kafka.ControlKey(kmsg.FindCoordinator.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			lookups.Add(1)
+			return nil, nil, false
+		})
+
+		for range 5 {
+			if _, err := w.client.Request(w.t.Context(), memberlessCommit("g")); err != nil {
+				w.t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+		}
+		if n := lookups.Load(); n != 1 {
+			w.t.Errorf("%d lookups, want 1", n)
+		}
+	})
+}
+
+// Connections that are in use when a login is renewed must not come back to the pool.
+func TestConcurrentUnfencedWritesSurviveAnExpiredLogin(t *testing.T) {
+	security, err := auth.Load(write(t, "client.properties",
+		"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=app\nsasl.password=secret\n"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"), kfake.SleepOutOfOrder())
+		client, err := upstream.New(upstream.Config{Seeds: []string{seed}, Security: security, Dialer: w.network.DialContext})
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		defer client.Close()
+
+		// Each of the first commits is denied, a second after the one before it.
+		const groups = 3
+		var commits, logins atomic.Int32
+		w.kafka.ControlKey(kmsg.OffsetCommit.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			n := commits.Add(1)
+			if n > groups {
+				w.kafka.SleepControl(func() { time.Sleep(4 * time.Second) })
+				return api.ErrorResponse(req, 0), nil, true
+			}
+			logins.Store(0)
+			w.kafka.SleepControl(func() { time.Sleep(time.Duration(n) * time.Second) })
+			return api.ErrorResponse(req, kerr.GroupAuthorizationFailed.Code), nil, true
+		})
+		w.kafka.ControlKey(kmsg.SASLHandshake.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			logins.Add(1)
+			return nil, nil, false
+		})
+
+		if failed := commitEach(w.t.Context(), client, groups); failed > 0 || logins.Load() != groups {
+			w.t.Errorf("%d commits failed; %d of %d were repeated with a new login", failed, logins.Load(), groups)
 		}
 	})
 }

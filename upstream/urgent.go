@@ -53,7 +53,7 @@ func (c *Client) sendUrgently(ctx context.Context, req kmsg.Request) (kmsg.Respo
 		return nil, errUsualWay
 	}
 
-	addr, err := c.coordinatorOf(ctx, group)
+	addr, err := c.lastCoordinatorOf(ctx, group)
 	if err != nil {
 		return nil, errUsualWay
 	}
@@ -67,7 +67,7 @@ func (c *Client) sendUrgently(ctx context.Context, req kmsg.Request) (kmsg.Respo
 		return nil, err
 	}
 	if err != nil {
-		c.log.Debug("urgent request takes the shared connection", "api", kmsg.NameForKey(req.Key()), "err", err)
+		c.log.Debug("urgent request takes the usual way", "api", kmsg.NameForKey(req.Key()), "err", err)
 		return nil, errUsualWay
 	}
 
