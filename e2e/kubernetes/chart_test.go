@@ -261,8 +261,13 @@ func TestHelmUninstallNeedsNoHandover(t *testing.T) {
 	a.orderly("add the label", 3, a.addLabel)
 	a.scale(0, 3) // so that the sidecars own the group
 	a.helm("uninstall", a.name, "--wait")
-	wait.For(t, "the API server has unloaded the policy", func() bool {
+	wait.For(t, "the API server has unloaded both policies", func() bool {
 		spec, err := a.admit("offset-sidecar/cluster: "+a.name, "{containers: ["+a.container()+"]}")
+
+		// It reloads each kind on its own timer, so the policy that checks the label can outlast the injection.
+		if err != nil && strings.Contains(err.Error(), "names no Helm release") {
+			return false
+		}
 		check(t, err)
 		return len(spec.InitContainers) == 0
 	})
