@@ -56,7 +56,7 @@ type Config struct {
 	// Dialer opens connections. If it is nil, dns.System.Dial is used.
 	Dialer auth.DialFunc
 	// WriteDeadline, if set, returns until when [Client.Request] may delete offsets, or commit them without a
-	// member id. It is called just before each such request, and its error fails that.
+	// member id. It is called just before each such request. If it returns an error, the request is not sent.
 	WriteDeadline func(context.Context) (time.Time, error)
 }
 

@@ -187,7 +187,7 @@ func commitToCutOffCoordinator(t *testing.T, member string) {
 		w.client.RequestRefresh()
 		time.Sleep(15 * time.Second) // past refuseDepartedFor, so that only a refresh can help
 		if member == "" {
-			// It does not use the group client, and knows that the broker has left.
+			// A commit without a member bypasses the group client, so it avoids the departed broker at once.
 			if err := commit(); err != nil {
 				w.t.Error(err)
 			}

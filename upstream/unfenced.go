@@ -6,6 +6,7 @@ import (
 	"os"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/sleep"
@@ -30,6 +31,16 @@ func isUnfenced(req kmsg.Request) bool {
 		return true
 	}
 	return false
+}
+
+// sendDeadline returns until when a request may be sent, or the zero time if there is no limit.
+func (c *Client) sendDeadline(ctx context.Context, req kmsg.Request) (time.Time, error) {
+	if c.config.WriteDeadline == nil || !isUnfenced(req) {
+		return time.Time{}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	return c.config.WriteDeadline(ctx)
 }
 
 // writeQueue is where the unfenced writes for one broker wait.

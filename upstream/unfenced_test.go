@@ -113,6 +113,31 @@ func TestUnfencedWritesAreNotSentAfterTheWriteDeadline(t *testing.T) {
 	})
 }
 
+func TestUnfencedWritesFailTogetherIfTheWriteDeadlineHangs(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1)
+		client, err := upstream.New(upstream.Config{
+			Seeds: []string{seed}, Dialer: w.network.DialContext,
+			WriteDeadline: func(ctx context.Context) (time.Time, error) {
+				<-ctx.Done()
+				return time.Time{}, ctx.Err()
+			},
+		})
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		defer client.Close()
+
+		ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+		defer cancel()
+		start := time.Now()
+		failed := commitEach(ctx, client, 100)
+		if took := time.Since(start); failed != 100 || took > 5*time.Second {
+			w.t.Errorf("%d commits failed within %v, want all within one timeout", failed, took)
+		}
+	})
+}
+
 // The next active sidecar has connections of its own, so its newer write would overtake one that waits at the broker.
 func TestUnfencedWritesDoNotWaitBehindOtherRequests(t *testing.T) {
 	forEachUnfenced(t, func(w *fixture, req kmsg.Request) {

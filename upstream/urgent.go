@@ -124,19 +124,17 @@ func (c *Client) exchangeAlone(ctx context.Context, addr string, req kmsg.Reques
 }
 
 // exchangeOn sends a request on a connection, and then closes that or returns it to the pool.
-func (c *Client) exchangeOn(ctx context.Context, conn *relayConn, req kmsg.Request) (_ kmsg.Response, err error) {
+func (c *Client) exchangeOn(ctx context.Context, conn *relayConn, req kmsg.Request) (kmsg.Response, error) {
 	newest, isServed := conn.versions[req.Key()]
 	if !isServed {
 		c.relays.put(conn)
 		return nil, kerr.UnsupportedVersion
 	}
 
-	var sendBy time.Time
-	if c.config.WriteDeadline != nil && isUnfenced(req) {
-		if sendBy, err = c.config.WriteDeadline(ctx); err != nil {
-			c.relays.put(conn)
-			return nil, err
-		}
+	sendBy, err := c.sendDeadline(ctx, req)
+	if err != nil {
+		c.relays.put(conn)
+		return nil, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, c.pace.timeout(requestTimeout+c.ExtraWait()))
