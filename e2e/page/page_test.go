@@ -102,6 +102,7 @@ const topic = "payments.settlements.reconciled.events.v2"
 // lagHistory returns a history in which some partitions have been stalled for the last 21 minutes.
 func lagHistory(now, since, until time.Time, step time.Duration) *lag.History {
 	c := &lag.History{Group: longest, Now: now, Oldest: now.Add(-29 * 24 * time.Hour), Undo: []string{"offset-sidecar groups undo --to", longest}}
+	c.Moments = []time.Time{} // a sidecar never sends null, and the range may be shorter than a step
 	for at := since.Truncate(step).Add(step); !at.After(until); at = at.Add(step) {
 		c.Moments = append(c.Moments, at)
 	}
