@@ -33,7 +33,8 @@ func isUnfenced(req kmsg.Request) bool {
 	return false
 }
 
-// sendDeadline returns until when a request may be sent, or the zero time if there is no limit.
+// sendDeadline returns until when a request may be sent, or the zero time if there is no limit. The caller holds a
+// connection and a slot, so it waits for the answer no longer than for a dial.
 func (c *Client) sendDeadline(ctx context.Context, req kmsg.Request) (time.Time, error) {
 	if c.config.WriteDeadline == nil || !isUnfenced(req) {
 		return time.Time{}, nil
