@@ -34,7 +34,7 @@ func isUnfenced(req kmsg.Request) bool {
 }
 
 // sendDeadline returns until when a request may be sent, or the zero time if there is no limit. The caller holds a
-// connection and a slot, so it waits for the answer no longer than for a dial.
+// connection and a slot meanwhile, so Config.WriteDeadline gets at most dialTimeout.
 func (c *Client) sendDeadline(ctx context.Context, req kmsg.Request) (time.Time, error) {
 	if c.config.WriteDeadline == nil || !isUnfenced(req) {
 		return time.Time{}, nil
