@@ -40,6 +40,7 @@ func Build(pkg string) (string, error) {
 var versionCommits = map[string]string{
 	"0.1.0": "9e45027", "0.2.0": "f95a1aa", "0.3.0": "440e1a71", "0.4.0": "62f6f312", "0.5.0": "7fb89363",
 	"0.6.0": "84cf0a01", "0.7.0": "31244c12", "0.8.0": "263b8cf5", "0.9.0": "5d0f8ef5",
+	"0.10.0": "69501660",
 }
 
 // Releases returns the earlier versions, oldest first.
