@@ -42,6 +42,9 @@ func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
 		if owner.Phase == Local && m.awaitsSubscription(e) {
 			return nil
 		}
+		if owner.isPlainLocal() && m.awaitsCommit(e) {
+			return nil
+		}
 		return m.joinAction(e)
 	}
 
@@ -59,6 +62,12 @@ func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
 func (m *Machine) awaitsSubscription(e *entry) bool {
 	isJoining := m.state.Info(e.id).InUse && !m.isConsuming(e.id)
 	return isJoining && m.lifecycle == running && !m.dueOrRevisit(e, e.claim.since.Add(changeDelay))
+}
+
+// awaitsCommit reports whether a granted claim waits a moment for the commit that has caused the group's import. A
+// Join takes seconds, and the commit's response may have to wait for its Write. The entry is revisited after that moment.
+func (m *Machine) awaitsCommit(e *entry) bool {
+	return m.lifecycle == running && !m.dueOrRevisit(e, e.demand.commitWokenAt.Add(changeDelay))
 }
 
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.member} }

@@ -49,7 +49,8 @@ type demand struct {
 
 	needs group.Needs // of the request with this intent
 
-	consumerAt time.Time // when a running consumer's request last had to wait for an import
+	consumerAt    time.Time // when a running consumer's request last had to wait for an import
+	commitWokenAt time.Time // when a Read last ended that a commit had waited for
 
 	timedOut   timedOutFetches
 	timedOutAt time.Time // when a fetch last timed out
@@ -84,7 +85,10 @@ func (d *demand) noteRead(start, end uint64) {
 }
 
 // satisfyByRead records a Read that has found no others in the group.
-func (d *demand) satisfyByRead(start, end uint64, upstreamType api.GroupType) {
+func (d *demand) satisfyByRead(start, end uint64, upstreamType api.GroupType, now time.Time) {
+	if d.intent == toCommit {
+		d.commitWokenAt = now
+	}
 	d.intent = noIntent
 	d.noteRead(start, end)
 	d.upstreamType = upstreamType

@@ -289,7 +289,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 	if m.failing[e] || e.retry.kind == Read {
 		m.succeed(e)
 	}
-	e.demand.satisfyByRead(a.sequence, m.nextSequence(), r.Group.Type)
+	e.demand.satisfyByRead(a.sequence, m.nextSequence(), r.Group.Type, m.now)
 }
 
 // foundVacant handles a Read that has found no others in a local group. It merges the offsets, unless the waiting

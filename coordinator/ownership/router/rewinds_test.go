@@ -193,3 +193,31 @@ func TestPrivateGroupsChangeDoesNotWaitForKafka(t *testing.T) {
 		w.ExpectUpstreamOffset(40)
 	})
 }
+
+// The import has the placeholder join, which takes 3 s: to renew the offsets of a group that has had members, or to
+// guard a paused one.
+func TestCommitThatImportsAGroupDoesNotWaitForItsClaim(t *testing.T) {
+	for name, prepare := range map[string]func(*sidecar){
+		"had members": func(w *sidecar) {
+			member := w.Upstream.JoinDirectly(w.T, "").MemberID
+			w.Upstream.MustRequest(w.T, &kmsg.LeaveGroupRequest{Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: member}}})
+		},
+		"paused": func(w *sidecar) { savePauses(w, wholeGroup) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.Upstream.MustRequest(t, commit("orders", 40))
+				prepare(w)
+				joins := w.Upstream.Count("JoinGroup g")
+
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 10), time.Second), "NONE")
+				w.ExpectUpstreamOffset(10)
+
+				time.Sleep(10 * time.Second)
+				if w.Upstream.Count("JoinGroup g") == joins {
+					t.Error("the placeholder has not joined")
+				}
+			})
+		})
+	}
+}
