@@ -38,6 +38,9 @@ func writeReleases(w io.Writer, releases []lag.Release) error {
 		if !r.Complete && r.NoUndo != r.Incomplete {
 			phrase.Fprintf(t, "  its records are not known exactly: %s\n", r.Incomplete)
 		}
+		if r.Complete && !r.RecordedSince.IsZero() {
+			phrase.Fprintf(t, "  %s\n", DescribeRecordingStart(&r))
+		}
 		phrase.Fprintf(t, "  %s\n", DescribeUndo(&r))
 		if r.Range != "" {
 			phrase.Fprintf(t, "  %s\n", r.Range)
@@ -56,6 +59,12 @@ func DescribeRelease(r *lag.Release) string {
 		text += " and others"
 	}
 	return text
+}
+
+// DescribeRecordingStart says what it means that a release has a RecordedSince.
+func DescribeRecordingStart(r *lag.Release) string {
+	return "the sidecars have recorded this group's releases only since " + phrase.ExactTime(r.RecordedSince) +
+		", so any earlier run of this one is missing"
 }
 
 // DescribeUndo returns the command that replays a release, or why there is none.

@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/sidecartest"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -178,7 +179,11 @@ func TestEveryCommandWorksOnALargeGroup(t *testing.T) {
 		g.expectLines(g.run("groups", "describe", id), g.partitions)
 		g.expectLines(g.run("groups", "history", id, "-o", "csv"), 3*g.partitions)
 		g.run("groups", "history", id, "--events")
-		g.expectLines(g.run("groups", "range", id, "--release", "pod-*"), g.partitions)
+		ofRunning := cluster.Pods[0].Command("groups", "range", id, "--release", "pod-*", "--wait", "0s")
+		if code := ofRunning.Wait(t); code != exit.Partial {
+			t.Errorf("the range of a running release has exited with %d:\n%.2000s", code, ofRunning.Stderr.String())
+		}
+		g.expectLines(ofRunning.Stdout.String(), g.partitions)
 		g.expectLines(g.run("groups", "undo", id, "--release", "pod-*", "--live"), g.partitions)
 		g.run("groups", "throttle", id, "--rate", "100000", "--execute")
 		g.run("groups", "throttle", id, "--rate", "off", "--execute")

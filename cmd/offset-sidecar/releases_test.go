@@ -79,7 +79,12 @@ func TestBadReleaseIsUndoneAfterItsRollback(t *testing.T) {
 			}
 			a.allowRewind(partition, start)
 		}
-		pod.Output(append(strings.Fields(bad.Undo)[1:], "--execute")...)
+
+		// The group had offsets before its first release, so the sidecars cannot rule out an earlier run of this one.
+		undo := pod.Command(append(strings.Fields(bad.Undo)[1:], "--execute")...)
+		if code := undo.Wait(t); code != exit.Partial || !strings.Contains(undo.Stdout.String(), "6 of 6 partitions followed") {
+			t.Fatalf("the undo has exited with %d:\n%s%s", code, undo.Stdout.String(), undo.Stderr.String())
+		}
 		wait.NoError(t, a.checkRewound)
 	})
 }
@@ -133,18 +138,22 @@ type canaryStory struct {
 	canary []int32 // its partitions
 }
 
+// fill writes so many records to each partition.
+func (g *consumerGroup) fill(count int32) {
+	producer := g.cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	var records []*kgo.Record
+	for i := range count * groupPartitions {
+		records = append(records, &kgo.Record{Topic: g.name, Partition: i % groupPartitions})
+	}
+	if err := producer.ProduceSync(g.t.Context(), records...).FirstErr(); err != nil {
+		g.t.Fatal(err)
+	}
+}
+
 // playCanary has the first release commit 10, the canary 10 to 20 in its partitions, and the first release then 30.
 func playCanary(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) canaryStory {
 	g := newConsumerGroup(t, cluster, protocol)
-	producer := cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	var records []*kgo.Record
-	for i := range int32(50 * groupPartitions) {
-		records = append(records, &kgo.Record{Topic: g.name, Partition: i % groupPartitions})
-	}
-	if err := producer.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
-
+	g.fill(50)
 	g.joinAll(cluster.Pods[:2], kgo.ClientID("-app v1"))
 	g.commitAll(10)
 	g.joinAll(cluster.Pods[2:], kgo.ClientID("-app v2"))
@@ -195,6 +204,7 @@ func TestCanaryIsRepairedExactly(t *testing.T) {
 			t.Errorf("the canary had the partitions %v, but the releases are %+v and %+v", s.canary, bad, first)
 		}
 
+		s.leaveAll()
 		for _, r := range []lag.Release{bad, first} {
 			code, stdout, stderr := s.paste(r.Range)
 			file, err := rangefile.Parse("stdout", []byte(stdout))
@@ -209,7 +219,6 @@ func TestCanaryIsRepairedExactly(t *testing.T) {
 		}
 
 		// One of its partitions is already being replayed from further back.
-		s.leaveAll()
 		s.pod.Output("groups", "seek", s.name, "--topic", s.selection(int(s.canary[0])), "--to", "5", "--execute")
 		time.Sleep(time.Minute) // until then, that could be the commit of an assign() consumer
 		if code, stdout, stderr := s.paste(bad.Undo, "--execute"); code != exit.OK {

@@ -16,7 +16,7 @@ var clientIDPart = regexp.MustCompile(strings.Join([]string{
 	`[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`,
 	`\d{1,3}(?:\.\d{1,3}){3}`,
 	// The end of a pod's name. In a Deployment, the hash of the pod template comes first.
-	`(-` + podAlphabet + `{8,10}-|-)` + podAlphabet + `{5}\b`,
+	`(-` + podAlphabet + `{8,10}-|-)` + podAlphabet + `{5}(\b|_)`,
 	// Versions: v2, 1.4.2, build-417, rc1.
 	`(v?\d{1,4}(?:\.\d{1,4}){1,2}|v\d{1,4}|(?i:version|release|build|rc)[-_.]?\d+(?:\.\d+)*)(?:\b|_)`,
 	// A word, whose digits decide.
@@ -37,14 +37,14 @@ func releaseOfClient(id string) string {
 	id = Sanitize(id[:min(len(id), 2*maxReleaseNameBytes)])
 	name := clientIDPart.ReplaceAllStringFunc(id, func(part string) string {
 		match := clientIDPart.FindStringSubmatch(part)
-		beforePodSuffix, version, word := match[1], match[2], match[3]
+		beforePodSuffix, afterPodSuffix, version, word := match[1], match[2], match[3], match[4]
 		switch {
 		case version != "":
 			return part
 		case word != "":
 			return releaseOfWord(word)
 		}
-		return beforePodSuffix + "*"
+		return beforePodSuffix + "*" + afterPodSuffix
 	})
 	return strings.ToValidUTF8(name[:min(len(name), maxReleaseNameBytes)], "")
 }

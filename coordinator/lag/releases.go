@@ -29,12 +29,33 @@ type Release struct {
 	// Work has those offsets. A list of events omits it.
 	Work []group.Work `json:"work,omitempty"`
 
+	// RecordedSince is when the sidecars began to record releases, if the group had offsets by then and this release
+	// joined later. What it may have processed before that time is unknown.
+	RecordedSince time.Time `json:"recorded_since,omitzero"`
+
 	// Incomplete says why the sidecars may not know all that it has processed.
 	Incomplete string    `json:"incomplete,omitempty"`
 	UndoTo     time.Time `json:"undo_to,omitzero"`  // a time for 'groups undo --to' that replays all it may have processed
 	Undo       string    `json:"undo,omitempty"`    // the command line that previews a replay of its records
 	NoUndo     string    `json:"no_undo,omitempty"` // why there is no such undo
 	Range      string    `json:"range,omitempty"`   // the command line that prints them as a range file, if they are known
+}
+
+// MayHaveRunUnrecorded reports whether the release joined so soon after RecordedSince that it was probably returning, as
+// when all pods have been replaced together with the sidecars' disks.
+func (r *Release) MayHaveRunUnrecorded() bool {
+	const returnsWithin = 24 * time.Hour
+	return !r.RecordedSince.IsZero() && r.Joined.Sub(r.RecordedSince) < returnsWithin
+}
+
+// recordingStart returns the RecordedSince of a release, given those that joined before it.
+func recordingStart(earlier []group.Release) time.Time {
+	for _, r := range slices.Backward(earlier) {
+		if r.JoinedEarlier {
+			return r.Joined
+		}
+	}
+	return time.Time{}
 }
 
 // formatTopic returns partitions as a value of --topic, or their number if there are many.
@@ -57,6 +78,7 @@ func (h *CommitHistory) AddReleases(releases []group.Release, work map[group.Rel
 	for i, stored := range slices.Backward(releases) {
 		r := Release{Release: stored, Work: work[stored.ReleaseID], Incomplete: h.whyIncomplete(stored)}
 		r.Complete = r.Incomplete == ""
+		r.RecordedSince = recordingStart(releases[:i])
 		r.summarize(nil)
 
 		r.NoUndo = r.Incomplete

@@ -46,3 +46,29 @@ func TestUndoByTimeSkipsNothingThatAReleaseMayHaveRead(t *testing.T) {
 		}
 	}
 }
+
+func TestReleaseSoonAfterAnUnrecordedPastMayHaveRunBefore(t *testing.T) {
+	start := time.UnixMilli(1e12)
+	for name, test := range map[string]struct {
+		hadOffsets bool
+		joinsAfter time.Duration
+		wantSince  time.Time
+		wantDoubt  bool
+	}{
+		"a new group":   {false, time.Second, time.Time{}, false},
+		"seconds later": {true, time.Second, start, true},
+		"hours later":   {true, 23 * time.Hour, start, true},
+		"a day later":   {true, 24 * time.Hour, start, false},
+	} {
+		// The time of the question makes no difference.
+		h := CommitHistory{Now: start.Add(10 * 24 * time.Hour)}
+		h.AddReleases([]group.Release{
+			{Joined: start, JoinedEarlier: test.hadOffsets, Complete: !test.hadOffsets},
+			{Joined: start.Add(test.joinsAfter), Complete: true},
+		}, nil)
+		r := h.Releases[0]
+		if !r.Complete || !r.RecordedSince.Equal(test.wantSince) || r.MayHaveRunUnrecorded() != test.wantDoubt {
+			t.Errorf("%s: got %+v, with a doubt: %v", name, r, r.MayHaveRunUnrecorded())
+		}
+	}
+}

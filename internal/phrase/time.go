@@ -36,6 +36,7 @@ var (
 	offsetSuffix = regexp.MustCompile(`(:\d\d(?:[.,]\d+)?) ?([+-]\d\d):?(\d\d)?$`)
 	zoneName     = regexp.MustCompile(`:\d\d(?:[.,]\d+)? ?([A-Z]{3,5})$`)
 	amPMSuffix   = regexp.MustCompile(`(?i) ?([ap]m)$`)
+	timeOfDay    = regexp.MustCompile(`(?i)^((today|yesterday),? (at )?)?\d\d?:\d\d(:[\d.,]+)? ?([ap]m)?$`)
 	dayMonth     = regexp.MustCompile(`^(\d{1,2})([./-])(\d{1,2})[./-](\d{4})(.*)$`)
 )
 
@@ -111,9 +112,11 @@ func parseAbsolute(text string, now, latest time.Time, help string) (time.Time, 
 			at, found = lastOccurrence(t, latest), true
 		}
 	}
-	if t, err := time.Parse("15:04:05Z07:00", text); err == nil {
-		_, offset := t.Zone()
-		return lastOccurrence(t, latest.In(time.FixedZone("", offset))), nil
+	for _, layout := range timeOfDayLayouts {
+		if t, err := time.Parse(layout+"Z07:00", text); err == nil {
+			_, offset := t.Zone()
+			return lastOccurrence(t, latest.In(time.FixedZone("", offset))), nil
+		}
 	}
 	if !found {
 		return at, fmt.Errorf("invalid time %q: use %s", text, help)
@@ -219,3 +222,18 @@ func resolveWallClock(wall time.Time, zone *time.Location) (instants []time.Time
 
 // IsUnixTime reports whether text would be parsed as a Unix timestamp.
 func IsUnixTime(text string) bool { return unixTime.MatchString(text) }
+
+// IsTimeOfDay reports whether text is a clock time with neither a calendar date nor a zone, such as "yesterday 14:05".
+func IsTimeOfDay(text string) bool {
+	return timeOfDay.MatchString(strings.Join(strings.Fields(text), " "))
+}
+
+// DependsOnZone reports whether text is a date or a time that is read in the local zone.
+func DependsOnZone(text string) bool {
+	in := func(zone *time.Location) time.Time {
+		noon := time.Date(2000, 1, 1, 12, 0, 0, 0, time.UTC).In(zone)
+		at, _ := parseAbsolute(strings.Join(strings.Fields(text), " "), noon, noon, "")
+		return at
+	}
+	return !in(time.UTC).Equal(in(time.FixedZone("", 3600)))
+}

@@ -54,9 +54,11 @@ func (p *Program) NewCommand(use, short string, do func(*Invocation) error, flag
 					return p.rerunWithFlagsFirst(c, first)
 				}
 			}
-			// Only the subcommands for groups warn. A sidecar's flags are often overridden on purpose.
+			// Only the subcommands for groups check this. A sidecar's flags are often overridden on purpose.
 			if findFlag(c.Command, "bootstrap") != nil {
-				c.warnOfReplacedValues(p.args[:len(p.args)-len(c.Args)])
+				if err := c.checkReplacedValues(p.args[:len(p.args)-len(c.Args)]); err != nil {
+					return err
+				}
 			}
 			c.Args = slices.Concat(p.leadingArgs, c.Args)
 			if err := p.checkZone(name); err != nil {

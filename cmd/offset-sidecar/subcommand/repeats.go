@@ -2,6 +2,7 @@ package subcommand
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/sidecar/settings"
@@ -33,9 +34,17 @@ func isRepeatable(flag cli.Flag) bool {
 	return false
 }
 
-// warnOfReplacedValues prints a warning for each value of a flag that a different one replaces. words is the parsed
-// command line up to its arguments.
-func (c *Invocation) warnOfReplacedValues(words []string) {
+// selectsRecords reports whether a flag of the subcommand says which records it reads, repeats or skips.
+func (c *Invocation) selectsRecords(flag string) bool {
+	// The --until of a pause or limit is only its end.
+	endsPeriod := flag == "until" && findFlag(c.Command, "since") != nil
+	return endsPeriod || slices.Contains([]string{"from", "to", "since", "offset", "group", "ranges"}, flag)
+}
+
+// checkReplacedValues looks for the values of flags that a different one replaces. That is an error if the flag selects
+// records, because the user probably wants those of both values, and otherwise a warning. words is the parsed command
+// line up to its arguments.
+func (c *Invocation) checkReplacedValues(words []string) error {
 	values := map[string]string{}
 	for i := 0; i < len(words); i++ {
 		typed, value, hasValue := strings.Cut(words[i], "=")
@@ -53,10 +62,17 @@ func (c *Invocation) warnOfReplacedValues(words []string) {
 
 		name := flag.Names()[0]
 		previous, isRepeated := values[name]
-		if isRepeated && previous != value && !isRepeatable(flag) {
-			warning := fmt.Sprintf("--%s takes one value; using %q and ignoring %q", name, value, previous)
-			c.Warnf("%s\n", settings.RedactError(warning, words))
-		}
 		values[name] = value
+		if !isRepeated || previous == value || isRepeatable(flag) {
+			continue
+		}
+
+		if c.selectsRecords(name) {
+			problem := fmt.Sprintf("--%s takes one value, but has both %q and %q; run the command once for each", name, previous, value)
+			return c.UsageError(settings.RedactError(problem, words))
+		}
+		warning := fmt.Sprintf("--%s takes one value; using %q and ignoring %q", name, value, previous)
+		c.Warnf("%s\n", settings.RedactError(warning, words))
 	}
+	return nil
 }

@@ -27,6 +27,15 @@ func (p *Program) checkZone(command string) error {
 	return nil
 }
 
+// IsInPodWithoutZone reports whether the program runs in Kubernetes, and uses UTC only because neither TZ nor
+// /etc/localtime sets a zone.
+func (p *Program) IsInPodWithoutZone() bool {
+	_, isInPod := p.Lookup("KUBERNETES_SERVICE_HOST")
+	_, hasVariable := p.Lookup("TZ")
+	zone, _ := time.Now().Zone()
+	return isInPod && !hasVariable && zone == "UTC"
+}
+
 // SetLocalZone sets time.Local from TZ. Go itself does not understand POSIX rules, and silently falls back to UTC.
 func SetLocalZone(lookup func(string) (string, bool)) {
 	if tz, ok := lookup("TZ"); ok {

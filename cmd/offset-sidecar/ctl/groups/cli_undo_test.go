@@ -134,10 +134,10 @@ func TestReplacedFlagValueIsReported(t *testing.T) {
 		cmdtest.Commit(t, g.sidecar, "t", 5, "g")
 
 		for args, want := range map[string]int{
-			"seek --to 1 g --topic t --to=2":                             1,
+			"seek --user a g --topic t --to 1 --user=b":                  1,
 			"seek g --topic t --to 1 --execute --execute=false":          1,
 			"list --brokers " + g.upstream + " --bootstrap " + g.sidecar: 1,
-			"history g -o json -o csv --since 1h --since 2h":             2,
+			"history g -o json -o csv --source sidecars --source auto":   2,
 			"seek g --topic t --topic u --to start --to earliest":        0,
 			"export --group g --group g*":                                0,
 		} {

@@ -32,6 +32,9 @@ func parseUntil(c *subcommand.Invocation) (until time.Time, err error) {
 	if !c.IsSet("until") {
 		return until, nil
 	}
+	if err := checkClockTimes(c, "until"); err != nil {
+		return until, err
+	}
 	until, err = phrase.ParseFutureTime(c.String("until"), time.Now())
 	if err != nil {
 		return until, exit.UsageError(fmt.Errorf("--until: %w", err))

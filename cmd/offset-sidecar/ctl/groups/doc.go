@@ -4,9 +4,9 @@
 // [remote.Kafka] if ordinary Kafka requests are enough for it, and otherwise a [sidecars.Client].
 //
 // The subcommands share how they find groups (find.go, patterns.go) and partitions (selection.go, coverage.go,
-// topics.go), and how they write files (outputfile.go) and suggest commands (suggest.go). If one group or partition
-// fails, it is reported and the others are still processed. Those that change something collect their JSON
-// output in result.go.
+// topics.go), and how they check clock times (clocktime.go), write files (outputfile.go) and suggest commands (suggest.go).
+// If one group or partition fails, it is reported and the others are still processed. Those that change something collect
+// their JSON output in result.go.
 //
 // # Inspecting groups
 //
@@ -37,6 +37,7 @@
 // range, it names the records that an operator has skipped (undoskips.go).
 //
 // With --release, an undo (undorelease.go) and a range go by the offsets that the sidecars have recorded for it (release.go).
+// They take several releases at once (releaseset.go), and first wait for them to leave the group (releasewait.go).
 //
 // # Changing a running group
 //

@@ -22,6 +22,10 @@ func historyPeriodFlags() []cli.Flag {
 type historyPeriod struct{ since, until time.Time }
 
 func parseHistoryPeriod(c *subcommand.Invocation) (period historyPeriod, err error) {
+	if err := checkClockTimes(c, "since", "until"); err != nil {
+		return period, err
+	}
+
 	now := time.Now()
 	parse := func(flag string) (time.Time, error) {
 		if c.String(flag) == "" {

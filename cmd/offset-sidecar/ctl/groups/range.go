@@ -27,7 +27,10 @@ func rangeCommand(p *subcommand.Program) *cli.Command {
 		&cli.BoolFlag{Name: "written", Usage: "select the records with a timestamp between the times"},
 		&cli.BoolFlag{Name: "backlog", Usage: "select what the group has not committed yet, for a Job by key; needs no times"},
 		releaseFlag("select the records that"),
-		&cli.DurationFlag{Name: "wait", Usage: "with --backlog, first wait up to `TIME` for the group's consumers to stop"},
+		&cli.DurationFlag{
+			Name: "wait", DefaultText: "2m with --release, otherwise 0s",
+			Usage: "first wait up to `TIME` for the --release to leave the group or, with --backlog, for its consumers to stop",
+		},
 		&cli.StringFlag{Name: "from", Usage: "`TIME` at which the window starts: " + phrase.TimeHelp},
 		&cli.StringFlag{Name: "to", Usage: "`TIME` at which the window ends", DefaultText: "now"},
 	}
@@ -38,17 +41,17 @@ func rangeCommand(p *subcommand.Program) *cli.Command {
 	cmd.Description = "If the range of any partition cannot be found, no file is printed.\n" +
 		"Exit codes: 0 success, 1 failure, 2 invalid usage, " +
 		"3 the file may lack records that Kafka has deleted, that the running group has not committed yet, " +
-		"or that a release has processed unseen."
+		"or that a release has processed unseen or is still processing."
 	return cmd
 }
 
 // parseRangeFlags checks the flags of a range other than a backlog, and returns its window. A release has its own.
 func parseRangeFlags(c *subcommand.Invocation) (w timeline.Window, err error) {
 	switch {
-	case c.IsSet("wait"):
-		return w, c.UsageError("--wait requires --backlog")
 	case c.IsSet("release"):
 		return w, rejectBesideRelease(c, "processed", "written", "from", "to", "source")
+	case c.IsSet("wait"):
+		return w, c.UsageError("--wait requires --backlog or --release")
 	case c.Bool("processed") == c.Bool("written"):
 		return w, c.UsageError("expected either --processed, for what the group consumed between the times, " +
 			"or --written, for what was produced then; they differ if the group was behind. " +
@@ -62,6 +65,9 @@ func parseRangeFlags(c *subcommand.Invocation) (w timeline.Window, err error) {
 func parseWindow(c *subcommand.Invocation, now time.Time) (w timeline.Window, err error) {
 	if c.String("from") == "" {
 		return w, c.UsageError("--from TIME is missing")
+	}
+	if err := checkClockTimes(c, "from", "to"); err != nil {
+		return w, err
 	}
 	w.From, err = phrase.ParseTime(c.String("from"), now)
 	if err != nil {

@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/timeline"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -21,8 +19,11 @@ import (
 
 // This file has what 'groups range --release' and 'groups undo --release' share.
 
-func releaseFlag(usage string) *cli.StringFlag {
-	return &cli.StringFlag{Name: "release", Usage: usage + " the release `NAME` from 'groups history --events' has processed"}
+func releaseFlag(usage string) cli.Flag {
+	return &cli.GenericFlag{
+		Name: "release", Value: &subcommand.Values{},
+		Usage: usage + " the release `NAME` from 'groups history --events' has processed; may be repeated",
+	}
 }
 
 // rejectBesideRelease returns a usage error if one of the flags is given.
@@ -43,20 +44,8 @@ type foundRelease struct {
 
 func (r *foundRelease) String() string { return admin.DescribeRelease(&r.Release) }
 
-// findRelease reads the release that --release names, and makes its time the query's window.
-func (q *rangeQuery) findRelease(ctx context.Context) (*foundRelease, error) {
-	name := q.invocation.String("release")
-	history, err := sidecarHistory(ctx, q.client, &q.historyQuery)
-	if errors.As(err, new(remote.NoGroupError)) {
-		return nil, fmt.Errorf("%w\n%s", err, unseenReleaseHint)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if history == nil {
-		return nil, fmt.Errorf("%w\n%s", q.client.NeedsSidecarError("--release"), unseenReleaseHint)
-	}
-
+// findRelease returns the release that one value of --release names.
+func (q *rangeQuery) findRelease(history *lag.CommitHistory, name string) (*foundRelease, error) {
 	var matches []lag.Release
 	var names []string
 	for _, r := range history.Releases {
@@ -73,10 +62,7 @@ func (q *rangeQuery) findRelease(ctx context.Context) (*foundRelease, error) {
 		return nil, fmt.Errorf("both a revision and a client id are named %q; give --release %s or --release %s", name,
 			phrase.ShellQuote(admin.DescribeRelease(&matches[0])), phrase.ShellQuote(admin.DescribeRelease(&matches[1])))
 	}
-
-	found := &foundRelease{matches[0], history}
-	q.Window = timeline.Window{From: found.Joined, To: cmp.Or(found.Left, history.Now)}
-	return found, nil
+	return &foundRelease{matches[0], history}, nil
 }
 
 func (q *rangeQuery) unknownReleaseError(history *lag.CommitHistory, name string, names []string) error {
@@ -125,7 +111,7 @@ func (q *rangeQuery) previewCommand(history *lag.CommitHistory, name string, fla
 	return readingCommand(q.invocation, name, q.group, append(flags, history.LiveFlag()...)...)
 }
 
-// rangesOf returns the records of a release in the selected partitions.
+// rangesOf returns the records of a release in the selected partitions. The query's window must be the release's time.
 func (q *rangeQuery) rangesOf(ctx context.Context, r *foundRelease) (*rangeResult, error) {
 	if len(q.topics) > 0 {
 		if _, err := describeSelected(ctx, q.client.Kafka, q.topics); err != nil {
@@ -140,9 +126,6 @@ func (q *rangeQuery) rangesOf(ctx context.Context, r *foundRelease) (*rangeResul
 	}
 
 	result := &rangeResult{}
-	if r.Left.IsZero() {
-		result.warnings.Add(r.String(), errors.New("it is still running, and continues to process records; roll it back first"))
-	}
 	if len(work) == 0 {
 		return result, nil
 	}
@@ -216,21 +199,34 @@ func (r *foundRelease) skipsIn(ranges rangefile.Ranges) []timeline.Skip {
 
 // printRelease implements 'groups range --release'.
 func (q *rangeQuery) printRelease(ctx context.Context) error {
-	r, err := q.findRelease(ctx)
+	found, err := q.findReleases(ctx)
+	if err == nil && found.firstIncomplete() == nil {
+		found, err = q.awaitDeparture(ctx, found, time.Now().Add(controlWait(q.invocation)))
+	}
 	if err != nil {
 		return err
 	}
-	result, err := q.rangesOf(ctx, r)
+	result, err := q.rangesOfAll(ctx, found)
 	if err != nil {
 		return err
 	}
 
-	if !r.Complete {
+	for _, r := range found {
+		if r.Complete {
+			continue
+		}
 		if len(result.ranges) == 0 {
 			return q.incompleteError(r)
 		}
 		result.lost.Add("the file", q.incompleteError(r))
 	}
-	result.skips = r.skipsIn(result.ranges)
-	return q.print(ctx, result, "processed by "+r.String())
+	result.lost = append(result.lost, found.unrecorded()...)
+	for _, r := range found.running() {
+		result.lost.Add(r.String(), errors.New("it is still running, and continues to process records; "+
+			"roll it back, and then repeat this command"))
+	}
+
+	q.printConcurrent(found)
+	result.skips = found.skipsIn(result.ranges)
+	return q.print(ctx, result, "processed by "+found.String())
 }

@@ -32,6 +32,9 @@ func groupsSeek(c *subcommand.Invocation, result *resetResult) error {
 	if len(c.Args) != 1 || !hasTopics || c.String("to") == "" {
 		return c.UsageError("expected one GROUP argument, --topic and --to; --all-topics can replace --topic")
 	}
+	if err := checkClockTimes(c, "to"); err != nil {
+		return err
+	}
 	target, err := parseTarget(c.String("to"), time.Now())
 	if err != nil {
 		return exit.UsageError(fmt.Errorf("--to: %w", err))

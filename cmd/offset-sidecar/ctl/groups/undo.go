@@ -27,6 +27,9 @@ func groupsUndo(c *subcommand.Invocation, result *resetResult) error {
 	if len(c.Args) != 1 || c.String("to") == "" {
 		return c.UsageError("expected one GROUP argument and --to TIME, or --release NAME")
 	}
+	if err := checkClockTimes(c, "to"); err != nil {
+		return err
+	}
 	then, err := phrase.ParseTime(c.String("to"), time.Now())
 	if err != nil {
 		if _, seekErr := parseTarget(c.String("to"), time.Now()); seekErr == nil {

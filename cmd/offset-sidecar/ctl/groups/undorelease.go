@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/offsets"
@@ -11,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 )
 
 // errNothingToUndo ends an undo that has no offset to change.
@@ -30,27 +32,59 @@ func undoRelease(c *subcommand.Invocation, result *resetResult) error {
 		return err
 	}
 
+	deadline := time.Now().Add(controlWait(c))
+	var doubts offsets.Skipped
 	positions := func(ctx context.Context, client *sidecars.Client, _ *offsets.Skipped) ([]offsets.Position, error) {
 		q := &rangeQuery{historyQuery: selected, invocation: c, client: client}
-		return q.releasePositions(ctx, result)
+		releases, err := q.releasesToUndo(ctx, deadline)
+		if err != nil {
+			return nil, err
+		}
+		doubts = releases.unrecorded()
+		return q.releasePositions(ctx, releases, result)
 	}
-	if err := resetGroup(c, selected.group, options, result, positions); !errors.Is(err, errNothingToUndo) {
+	err = resetGroup(c, selected.group, options, result, positions)
+	if errors.Is(err, errNothingToUndo) {
+		err = result.Skipped.Err(false)
+	}
+	if len(doubts) == 0 {
 		return err
 	}
-	return result.Skipped.Err(false)
+
+	result.Skipped = append(result.Skipped, doubts...)
+	incomplete := doubts.List("the undo may be incomplete:")
+	if err != nil {
+		return fmt.Errorf("%w\n%v", err, incomplete)
+	}
+	return exit.PartialError(incomplete)
 }
 
-// releasePositions returns the first record of a release in each partition where the group has got that far.
-func (q *rangeQuery) releasePositions(ctx context.Context, result *resetResult) (wanted []offsets.Position, err error) {
-	c := q.invocation
-	r, err := q.findRelease(ctx)
+// releasesToUndo returns the releases that --release names, once they have left and if all their records are known.
+func (q *rangeQuery) releasesToUndo(ctx context.Context, deadline time.Time) (foundReleases, error) {
+	releases, err := q.findReleases(ctx)
+	if err == nil && releases.firstIncomplete() == nil {
+		releases, err = q.awaitRewindable(ctx, releases, deadline)
+	}
 	if err != nil {
 		return nil, err
 	}
-	if !r.Complete {
-		return nil, q.incompleteError(r)
+
+	switch incomplete := releases.firstIncomplete(); {
+	case incomplete == nil:
+		return releases, nil
+	case len(releases) > 1:
+		return nil, fmt.Errorf("%w\nThen repeat this command with only the other releases", q.incompleteError(incomplete))
+	default:
+		return nil, q.incompleteError(incomplete)
 	}
-	found, err := q.rangesOf(ctx, r)
+}
+
+// releasePositions returns the first record of the releases in each partition where the group has got that far.
+func (q *rangeQuery) releasePositions(
+	ctx context.Context, r foundReleases, result *resetResult,
+) (wanted []offsets.Position, err error) {
+	c := q.invocation
+	found, err := q.rangesOfAll(ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -85,6 +119,7 @@ func (q *rangeQuery) releasePositions(ctx context.Context, result *resetResult) 
 	for _, warning := range found.warnings {
 		c.Warnf("%s: %s\n", warning.What, warning.Why)
 	}
+	q.printConcurrent(r)
 	phrase.Fprintf(c.Stdout, "In group %s, %s has processed %s.\n", phrase.Group(q.group), r, describeRanges(found.ranges))
 	if len(behind) > 0 {
 		phrase.Fprintf(c.Stdout, "The group has yet to read those in %s, which stay unchanged.\n", listPartitions(behind))
