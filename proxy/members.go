@@ -212,16 +212,41 @@ func (r *clientRegistry) connectedMembers() map[string][]core.ConnectedMember {
 	return byGroup
 }
 
-// isMemberOfAny reports whether a client has been a member of one of the groups through this sidecar.
-func (r *clientRegistry) isMemberOfAny(client clientKey, groups map[string]bool) bool {
+// membersFor returns the clients of a group's members for which a client may fetch. Usually that is the client itself, or
+// none. But brod joins under one client id, and fetches under another. So a client that is in no group may fetch for each
+// member on its host whose own client id has no connection but the one to the coordinator.
+func (r *clientRegistry) membersFor(client clientKey, group string) []clientKey {
+	members := r.clientsOf(group)
+	if slices.Contains(members, client) {
+		return []clientKey{client}
+	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for key, m := range r.members {
-		if m.client == client && groups[key.group] {
-			return true
-		}
+	if own := r.clients[client]; own != nil && own.memberConns > 0 {
+		return nil
 	}
-	return false
+	return slices.DeleteFunc(members, func(member clientKey) bool {
+		state := r.clients[member]
+		return member.host != client.host || state == nil || state.otherConns > 0
+	})
+}
+
+// membersFunc returns membersFor with a cache, for one request or report.
+func (r *clientRegistry) membersFunc() membersFunc {
+	type query struct {
+		client clientKey
+		group  string
+	}
+	known := map[query][]clientKey{}
+	return func(client clientKey, group string) []clientKey {
+		members, isKnown := known[query{client, group}]
+		if !isKnown {
+			members = r.membersFor(client, group)
+			known[query{client, group}] = members
+		}
+		return members
+	}
 }
 
 // clientsOf returns the client of each member that a group has, or may have, in this pod.

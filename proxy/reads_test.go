@@ -22,6 +22,8 @@ func newTrackerTest(t *testing.T, isUpdate bool) *trackerTest {
 	return tt
 }
 
+func noMembers(clientKey, string) []clientKey { return nil }
+
 func openConn() *conn {
 	c := &conn{}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -31,13 +33,13 @@ func openConn() *conn {
 func (tt *trackerTest) fetch(c *conn, offset int64) {
 	partitions := []kmsg.FetchRequestTopicPartition{{FetchOffset: offset}, {Partition: 1, FetchOffset: 40}}
 	topics := []kmsg.FetchRequestTopic{{TopicID: testWatch.TopicID, Partitions: partitions}}
-	tt.note(c, clientKey{"app", "/host"}, &kmsg.FetchRequest{Topics: topics})
+	tt.note(c, clientKey{"app", "/host"}, &kmsg.FetchRequest{Topics: topics}, func(string) bool { return true })
 }
 
 func (tt *trackerTest) expect(start core.Start, position int64) {
 	tt.t.Helper()
 	want := core.Read{Watch: 1, Client: "app", Host: "/host", Start: start, Position: position}
-	if got := tt.snapshot(); len(got) != 1 || got[0] != want {
+	if got := tt.snapshot(noMembers); len(got) != 1 || got[0] != want {
 		tt.t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -74,7 +76,7 @@ func TestClosedConnectionIsReportedOnceMore(t *testing.T) {
 	tt.fetch(c, 40)
 	c.cancel()
 	tt.expect(core.AtTarget, 40)
-	if reads := tt.snapshot(); len(reads) > 0 {
+	if reads := tt.snapshot(noMembers); len(reads) > 0 {
 		t.Errorf("a client without connections is still reported: %+v", reads)
 	}
 }

@@ -2,7 +2,7 @@ package group
 
 import "time"
 
-// The guard of a rewind needs to know where the log ended when its reader began, and where it starts now.
+// A commit that no gate explains is judged by where the log ended when its reader began, and by where it starts now.
 
 // LogEndQuery asks where a log ends, for the current reader of a rewind.
 type LogEndQuery struct {

@@ -11,7 +11,7 @@ const (
 	Undecided Verdict = iota // the partition has yet to be revoked or read
 
 	HasCommitted // its consumer began at the target, and has committed
-	ReadsOn      // after a rewind, it began there and has asked for later records, without a commit so far
+	ReadsOn      // after a rewind, it began there and has gone on, but no commit has confirmed the replay
 	IsQueued     // it began there, and has committed in another partition of the seek, which it may finish first
 	WaitsThere   // it began there and has done nothing else, as it should if there is nothing to read
 	MayWaitThere // the same, but no sidecar has seen where it began
@@ -107,6 +107,8 @@ func (j *judge) verdictFromTarget(seek *Seek) Verdict {
 	// Arroyo commits nothing during a replay, and so looks stalled in one.
 	isHung := slices.Contains(j.stalled, owner) && !seek.Interrupts
 	switch {
+	case seek.Phase == Committed && seek.IsInDoubt():
+		return ReadsOn
 	case seek.Phase == Committed:
 		return HasCommitted
 	case j.working[owner]:

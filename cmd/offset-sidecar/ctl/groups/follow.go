@@ -19,6 +19,9 @@ const (
 	logCheckInterval = time.Second
 	deletedFailure   = "the topic was deleted or truncated during the seek"
 
+	// confirmationHintAfter is longer than the usual commit interval of 5 s.
+	confirmationHintAfter = 6 * time.Second
+
 	// maxEmptyTail is the most offsets that are searched for a record. A longer tail is assumed to have one.
 	maxEmptyTail = 100
 )
@@ -211,6 +214,13 @@ func (s *liveSeek) announceWait() {
 	}
 	if time.Now().After(s.hintAt) {
 		s.announce("hint", s.removalHint())
+	}
+	isUnconfirmed := func(p *partitionSeek) bool {
+		return p.verdict == group.ReadsOn && p.Gate != 0 && time.Since(p.verdictSince) >= confirmationHintAfter
+	}
+	if slices.ContainsFunc(s.pending(), isUnconfirmed) {
+		s.announce("gate", fmt.Sprintf("waiting for a commit that confirms the replay; without one, the sidecars hold back "+
+			"the next records for %v, and the last one for as long again", group.GateWait))
 	}
 	isElsewhere := func(p *partitionSeek) bool { return p.Phase == group.Ignored }
 	if slices.ContainsFunc(s.pending(), isElsewhere) {
