@@ -18,6 +18,7 @@ var (
 	restart   = event{"the consumers in a pod restart", (*world).restartConsumers}
 	crash     = event{"a consumer is killed and restarts", (*world).crashConsumer}
 	freeze    = event{"a consumer freezes for longer than its session", (*world).freezeConsumer}
+	hang      = event{"the application hangs for a minute", (*world).hangApplication}
 	replace   = event{"the consumers are replaced one by one", (*world).replaceConsumers}
 	slowness  = event{"the broker is slow", (*world).slowBroker}
 	retention = event{"old records expire", (*world).expireRecords}
@@ -104,6 +105,13 @@ func (w *world) freezeConsumer() {
 	d := sessionTimeout + upTo(w.random, time.Minute)
 	oneOf(w.random, w.apps[0].replicas...).current.Load().freeze(d)
 	time.Sleep(d)
+}
+
+func (w *world) hangApplication() {
+	for _, r := range w.apps[0].replicas {
+		r.current.Load().hang(time.Minute)
+	}
+	time.Sleep(time.Minute)
 }
 
 func (w *world) replaceConsumers() {
