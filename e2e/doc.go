@@ -85,7 +85,7 @@
 // "work BOOTSTRAP TOPIC GROUP MODE COMMITS" imitates an application, with the library's default heartbeats, until it
 // is killed. It prints "read MICROS P OFFSET" for each record and then takes 10 ms. COMMITS is auto, or batch to commit
 // 300 ms after each batch of up to 50 records; the Python drivers also have record. A record with the value crash, hang,
-// retry, close or unsubscribe makes it do that, slow takes a second and instant no time,
+// retry, close or unsubscribe makes it do that, slow takes a second, outage a minute and instant no time,
 // if the driver supports it. librdkafka reads
 // E2E_MAX_POLL_MS. The kafka-go driver has only this subcommand.
 //

@@ -11,7 +11,7 @@ import (
 )
 
 // VersionLatest is the release from which a cluster can be upgraded while it runs.
-const VersionLatest = "0.9.0"
+const VersionLatest = "0.10.0"
 
 // CheckRollingUpgrade upgrades a cluster, on the same data directories, while a group of each protocol reads. In every
 // mix of versions each record is read once, a new member can join and leave, and every sidecar serves commits. A

@@ -12,7 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// A person and a script pause the same group, while its sidecar goes back to the last release and forward again.
+// A person and a script pause the same group, while its sidecar goes back to 0.9.0 and forward again.
 func TestOverlappingPausesAcrossVersions(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedLiveKafka(t)
@@ -21,7 +21,7 @@ func TestOverlappingPausesAcrossVersions(t *testing.T) {
 	worker := g.Start(t, rig.AllWorkers()["java-eager-auto"])[0]
 	g.WaitCommitted(t)
 
-	old := rig.BuildVersion(t, rig.VersionLatest)
+	old := rig.BuildVersion(t, "0.9.0")
 	runOld := func(args ...string) string {
 		args = append(append([]string{"groups"}, args...), "--bootstrap", s.Addr(), g.Name)
 		out, err := exec.Command(old, args...).CombinedOutput()

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -163,8 +162,7 @@ func TestTimedPauseAndLiveImport(t *testing.T) {
 	g.Finish(t, members...)
 }
 
-// A group at the end of its topic replays five records, and commits its old offset once. That looks like a stale
-// commit, so it is shown at once, but stored only with the next record's.
+// A group at the end of its topic replays five records, and its old offset is stored again without a new record.
 // A seek to the end succeeds without a commit.
 func TestLiveSeekInIdleTopic(t *testing.T) {
 	t.Parallel()
@@ -183,13 +181,10 @@ func TestLiveSeekInIdleTopic(t *testing.T) {
 		ends, began := g.WaitCommitted(t), time.Now()
 		rig.CheckContains(t, g.Run(t, "seek", g.SeekFlags(1, -5)...), "1 of 1 partition followed")
 		g.CheckReplayed(t, 1, began, ends[1]-5)
-		probed{t, k, s, g.Name}.awaitReport(func(r *report.Report) bool { return r.Offsets[1].Offset == ends[1] })
-		g.Run(t, "seek", g.SeekFlags(2, "latest")...)
-
-		end := g.Append(t, 1, 1, "record") + 1
 		for _, m := range g.Monitors {
-			m.WaitWithin(t, 1, time.Now(), end, end)
+			m.WaitWithin(t, 1, time.Now(), ends[1], ends[1])
 		}
+		g.Run(t, "seek", g.SeekFlags(2, "latest")...)
 	})
 }
 

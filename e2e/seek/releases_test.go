@@ -101,7 +101,7 @@ func TestReleaseThatRanUnderTheLastVersionIsNotExact(t *testing.T) {
 	g.Start(t, rig.AllWorkers()["java-eager-auto"])
 	g.Start(t, rig.AllWorkers()["librdkafka-eager-auto"])
 
-	old := rig.BuildVersion(t, rig.VersionLatest)
+	old := rig.BuildVersion(t, "0.9.0")
 	for _, command := range []func(*exec.Cmd){func(cmd *exec.Cmd) { cmd.Path = old }, nil} {
 		rig.TerminateCleanly(t, s)
 		s.Command = command

@@ -79,7 +79,7 @@ func TestIncidentOfTheGuideWorksAsWritten(t *testing.T) {
 
 func TestLimitIsRefusedUntilTheUpgradeIsFinished(t *testing.T) {
 	k := rig.SharedLiveKafka(t)
-	c := rig.OlderCluster(t, k, rig.VersionLatest)
+	c := rig.OlderCluster(t, k, "0.9.0")
 	g := newGroup(t, k, rig.BootstrapAddrs(c), "upgraded")
 	g.join(worker(t, "franz-go-eager-auto"), g.addr)
 	g.awaitMembers()

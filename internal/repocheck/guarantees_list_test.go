@@ -64,7 +64,14 @@ var guaranteeTests = map[string][]string{
 	"No stale commit ends the replay of a live rewind.": {
 		"TestStaleCommitNeverEndsAReplay",
 		"TestIncidents",
+		"TestRewindDuringHang",
 		"TestPekkoReplaysAllOfALongRewindThroughARebalance",
+		"TestApplicationThatHangsDuringARewindSkipsNothing",
+	},
+	"A replay keeps its progress through a restart or a rebalance.": {
+		"TestReplaySendsEachMailOnce",
+		"TestRewindBetweenRebalances",
+		"TestReplayKeepsItsProgress",
 	},
 	"A `groups` command that exits with 0 has made its whole change, and Kafka has it.": {
 		"TestChangeSucceedsOnlyOnceKafkaHasIt",

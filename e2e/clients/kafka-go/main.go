@@ -12,6 +12,9 @@ import (
 	"github.com/segmentio/kafka-go"
 )
 
+// costs has the time that a record takes, by its value.
+var costs = map[string]time.Duration{"instant": 0, "slow": time.Second, "outage": time.Minute, "hang": time.Hour}
+
 func main() {
 	config := kafka.ReaderConfig{Brokers: strings.Split(os.Args[2], ","), Topic: os.Args[3], GroupID: os.Args[4],
 		MaxWait: time.Second, ErrorLogger: kafka.LoggerFunc(log.Printf)}
@@ -24,12 +27,11 @@ func main() {
 		batch := fetch(reader)
 		for _, m := range batch {
 			fmt.Println("read", time.Now().UnixMicro(), m.Partition, m.Offset)
-			if string(m.Value) == "hang" {
-				time.Sleep(time.Hour)
+			work, isSpecial := costs[string(m.Value)]
+			if !isSpecial {
+				work = 10 * time.Millisecond
 			}
-			if string(m.Value) != "instant" {
-				time.Sleep(10 * time.Millisecond)
-			}
+			time.Sleep(work)
 		}
 		if len(batch) == 0 {
 			continue
