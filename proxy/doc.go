@@ -16,7 +16,8 @@
 //     that is stopping leaves the group for them (members.go, leave.go).
 //   - Sidecars tell each other when they last heard from members, so a failover restarts no session (silence.go).
 //   - During a live seek, the coordinator is told which offsets the consumers fetch in its partitions (watches.go,
-//     reads.go). At other times, Fetch requests are not decoded for that.
+//     reads.go). After a rewind, their responses end at a gate until they have committed (gate.go). At other times,
+//     Fetch requests are not decoded for that.
 //   - The Fetch responses of a group with a rate limit are cut and delayed to this sidecar's share of it (limits.go,
 //     shares.go, limitedfetch.go). Without a limit, that costs a Fetch two atomic loads.
 //   - A recovery closes no client connection, and resubmits no request to the new cluster (backend.go).
@@ -39,7 +40,7 @@
 //   - A slow request is copied to at most two other brokers, and the first response is used (copies.go). While that has
 //     recently been of no use, nothing is copied (health.go).
 //
-// The proxy decodes records only for a rate limit and to extract trace contexts (recordtraces.go), and never retries a
+// The proxy decodes records only for a gate or a rate limit, and to extract trace contexts (recordtraces.go), and never retries a
 // write that a broker may have executed. It knows nothing about raft or the storage engine, and persists small values
 // through a [Store].
 //
@@ -122,7 +123,7 @@
 //	other sidecars       forward, link, linkpause, stream, peers, peerconns, peerio
 //	our own members      clients, members, ownmember, departures, leave, silence, memberprogress, consumerprogress,
 //	                     firstjoin
-//	live seeks           watches, reads
+//	live seeks           watches, reads, gate, controlledfetch
 //	rate limits          limits, shares, limitedfetch
 //	transactions         transactions, txnturns
 //	logins               login, lentlogin, acls
