@@ -162,9 +162,9 @@ func TestEveryCommandWorksOnALargeGroup(t *testing.T) {
 		}
 		g.awaitReads(2)
 
-		// The next active sidecar has the whole seek, and keeps the commits of the old position back.
+		// The next active sidecar has the whole seek, and the progress of its replay.
 		cluster.FailOver()
-		g.expectOffsets(id, 0)
+		g.expectOffsets(id, 2)
 		g.produce()
 		g.awaitReads(1)
 		time.Sleep(heartbeatTime)

@@ -62,7 +62,7 @@ func (seek *Seek) resume(stored int64, now time.Time) {
 	seek.highestDoubted = max(seek.Deferred, seek.Dropped)
 
 	// A large record is written later than the commit that has opened the gate.
-	if seek.isInForce() && seek.Gate != 0 && stored >= seek.Gate && !seek.hasDeferred() {
+	if seek.isInForce() && seek.Gate != 0 && stored >= seek.Gate && !seek.IsInDoubt() {
 		seek.confirmReplay()
 	}
 

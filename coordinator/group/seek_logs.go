@@ -39,9 +39,10 @@ func (s *State) isUpstreamTopic(name string) bool {
 	return !s.cfg.LocalOffsetsTopic || name != OffsetsTopic
 }
 
-// DeferringPartitions returns the partitions with a deferred commit, for which SetLogStarts should be called regularly.
-func (s *State) DeferringPartitions() (partitions []Partition) {
-	s.eachSeek((*Seek).hasDeferred, func(_ *control, seek *Seek) {
+// DoubtedPartitions returns the partitions whose last commit was deferred or dropped. SetLogStarts should be called for them
+// regularly.
+func (s *State) DoubtedPartitions() (partitions []Partition) {
+	s.eachSeek((*Seek).IsInDoubt, func(_ *control, seek *Seek) {
 		if s.isUpstreamTopic(seek.Topic) {
 			partitions = append(partitions, seek.partition())
 		}
@@ -53,8 +54,8 @@ func (s *State) DeferringPartitions() (partitions []Partition) {
 // consumer would apply auto.offset.reset, and with latest skip the rest of the replay.
 func (s *State) SetLogStarts(now time.Time, starts map[Partition]int64) Effects {
 	s.begin(now)
-	s.eachSeek((*Seek).hasDeferred, func(c *control, seek *Seek) {
-		c.raiseStoredOffset(s, seek, min(starts[seek.partition()], seek.Deferred), seek.Metadata)
+	s.eachSeek((*Seek).IsInDoubt, func(c *control, seek *Seek) {
+		c.raiseStoredOffset(s, seek, min(starts[seek.partition()], max(seek.Deferred, seek.Dropped)), seek.Metadata)
 	})
 	return s.finish()
 }
