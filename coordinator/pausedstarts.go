@@ -55,7 +55,7 @@ func (c *Coordinator) startPaused(term uint64, id string, partitions []group.Uns
 	defer cancel()
 
 	var starts []group.Target
-	pausedAt := map[lag.TopicPartition]int64{}
+	pausedAt := map[group.Partition]int64{}
 	fetched := c.fetchAsConsumer(ctx, term, id, partitions)
 	for _, p := range partitions {
 		offset, isFetched := fetched[p.Partition]
@@ -63,12 +63,12 @@ func (c *Coordinator) startPaused(term uint64, id string, partitions []group.Uns
 		case isFetched && offset >= 0:
 			starts = append(starts, group.Target{Topic: p.Topic, Partition: p.Index, Offset: offset})
 		case isFetched:
-			pausedAt[lag.TopicPartition{Topic: p.Topic, Partition: p.Index}] = p.PausedAt.UnixMilli()
+			pausedAt[p.Partition] = p.PausedAt.UnixMilli()
 		}
 	}
 
-	for p, start := range lag.StartsOfNewLogs(ctx, c.upstream, pausedAt) {
-		starts = append(starts, group.Target{Topic: p.Topic, Partition: p.Partition, Offset: start})
+	for p, start := range lag.FindStarts(ctx, c.upstream, pausedAt, group.Beginnings{}) {
+		starts = append(starts, group.Target{Topic: p.Topic, Partition: p.Index, Offset: start})
 	}
 	if len(starts) == 0 {
 		return

@@ -88,7 +88,6 @@ func (c *Coordinator) serveReport(r *Request) {
 			history.Upstream = owner.Phase != ownership.Local || owner.Transactional()
 			history.Transactional = owner.Transactional()
 			history.AddReleases(releases.Decode())
-			history.CountFromLogStarts(activeCtx, c.upstream)
 			value = history
 		}
 		result := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType,

@@ -20,8 +20,8 @@ import (
 const (
 	committedPartition = iota // is the only one with a committed offset
 	emptyPartition
-	shortPartition // has old records, few enough for a pause to store the oldest offset
-	longPartition  // has too many for that
+	shortPartition // has a few old records
+	longPartition  // has many
 )
 
 // oldRecords is how many records each partition has before the consumer starts.
@@ -36,16 +36,33 @@ func TestPauseSkipsNoRecordInPartitionsWithoutAnOffset(t *testing.T) {
 		g.produce(allAt(10))
 		cluster.FailOver()
 
+		pod.Output("groups", "resume", g.name, "--execute")
+		want := oldRecords
+		want[committedPartition] = 1
+		g.expectFirstRecords(pod, want)
+	})
+}
+
+// A sidecar that has restarted does not know where its consumer began.
+func TestPauseSkipsNoRecordIfTheBeginningIsUnknown(t *testing.T) {
+	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
+		g := startQuietGroup(t, cluster, protocol)
+		pod := cluster.Pods[0]
+		g.restartSidecar(pod)
+		pod.Output("groups", "pause", g.name, "--execute")
+		g.produce(allAt(10))
+		cluster.FailOver()
+
 		resume := pod.Command("groups", "resume", g.name, "--execute")
 		if code := resume.Wait(t); code != exit.Partial {
 			t.Fatalf("the resume has exited with %d, want %d", code, exit.Partial)
 		}
-		g.expectFirstRecords(pod, groupOffsets{committedPartition: 1, longPartition: -1})
+		g.expectFirstRecords(pod, groupOffsets{committedPartition: 1, shortPartition: -1, longPartition: -1})
 
-		// The first seek goes to where the log ended before the pause.
+		// The first seek goes to where the logs ended before the pause.
 		seek := regexp.MustCompile(`groups seek .*`).FindString(resume.Stderr.String())
-		if !strings.Contains(seek, g.selection(longPartition)) {
-			t.Fatalf("want a seek for partition %d, got\n%s", longPartition, resume.Stderr.String())
+		if !strings.Contains(seek, g.selection(shortPartition)+",3") {
+			t.Fatalf("want a seek for the partitions with old records, got\n%s", resume.Stderr.String())
 		}
 		pod.Output(strings.Fields(seek)...)
 		if got := g.firstRecordsWithin(pod, time.Minute)[longPartition]; got != oldRecords[longPartition] {
@@ -59,6 +76,7 @@ func TestTimedPauseSkipsNoRecord(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
 		g := startQuietGroup(t, cluster, protocol)
 		pod := cluster.Pods[0]
+		g.restartSidecar(pod)
 		pod.Output("groups", "pause", g.name, "--until", "1m", "--execute")
 		g.produce(allAt(10))
 
@@ -74,7 +92,7 @@ func TestTimedPauseSkipsNoRecord(t *testing.T) {
 		g.members[pod].ForceMetadataRefresh()
 
 		first := g.firstRecordsWithin(pod, 2*time.Minute)
-		want := map[int32]int64{committedPartition: 1, emptyPartition: 0, shortPartition: 0, 4: 0, 5: 0, added: 0}
+		want := map[int32]int64{committedPartition: 1, emptyPartition: 0, 4: 0, 5: 0, added: 0}
 		if !maps.Equal(first, want) {
 			t.Errorf("the partitions start at %v, want %v", first, want)
 		}
@@ -98,7 +116,7 @@ func TestPauseSkipsNoRecordAfterEveryDiskIsLost(t *testing.T) {
 
 		cluster.Replenish(3)
 		g.join(cluster.Pods[0])
-		g.expectFirstRecords(cluster.Pods[0], groupOffsets{1, 0, 0, -1, -1, -1})
+		g.expectFirstRecords(cluster.Pods[0], groupOffsets{1, 0, oldRecords[shortPartition], -1, -1, -1})
 	})
 }
 
@@ -108,13 +126,13 @@ type quietGroup struct {
 	producer *kgo.Client
 }
 
-func startQuietGroup(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) quietGroup {
+func startQuietGroup(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol, options ...kgo.Opt) quietGroup {
 	g := quietGroup{
 		consumerGroup: newConsumerGroup(t, cluster, protocol),
 		producer:      cluster.KafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner())),
 	}
 	g.produce(oldRecords)
-	g.joinAll(cluster.Pods[:1])
+	g.joinAll(cluster.Pods[:1], options...)
 
 	g.produce(groupOffsets{committedPartition: 1})
 	member := g.members[cluster.Pods[0]]
@@ -123,6 +141,14 @@ func startQuietGroup(t *testing.T, cluster *sidecartest.Cluster, protocol groupP
 	}
 	g.expectOffsets(groupOffsets{1, -1, -1, -1, -1, -1})
 	return g
+}
+
+// restartSidecar leaves the member running. The sidecar then does not know where the member began.
+func (g quietGroup) restartSidecar(pod *sidecartest.Pod) {
+	pod.Stop()
+	pod.Start()
+	g.cluster.AwaitHealthy()
+	time.Sleep(3 * heartbeatTime)
 }
 
 // produce adds a number of records to each partition.

@@ -113,13 +113,18 @@ func TestThrottleHasAPlanAndAnUndo(t *testing.T) {
 }
 
 // With a revocation, that consumer would continue at the end of the log.
-func TestThrottleRevokesNothingIfAPartitionHasNoOffset(t *testing.T) {
+func TestThrottleRevokesNothingIfABeginningIsUnknown(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, cluster *sidecartest.Cluster, protocol groupProtocol) {
 		g := startQuietGroup(t, cluster, protocol)
+		g.restartSidecar(cluster.Pods[0])
 		g.expectNoRebalance(cluster.Pods[:1], func() {
-			expectInOutput(t, cluster.Pods[0].Output("groups", "throttle", g.name, "--rate", "5", "--execute"),
-				"prefetched are not slowed, because a partition has no offset")
+			throttle := cluster.Pods[0].Command("groups", "throttle", g.name, "--rate", "5", "--execute")
+			if code := throttle.Wait(t); code != exit.Partial {
+				t.Errorf("the throttle has exited with %d, want %d", code, exit.Partial)
+			}
+			expectInOutput(t, throttle.Stdout.String(), "prefetched are not slowed, because a partition has no offset")
 		})
+		g.expectOffsets(groupOffsets{1, -1, -1, -1, -1, -1})
 	})
 }
 

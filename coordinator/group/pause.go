@@ -12,18 +12,6 @@ import (
 // pause_offsets.go which stay paused for lack of an offset. The assignors know nothing of pauses or seeks: the withheld
 // partitions are filtered out of what they have assigned.
 
-// storeStarts gives each paused partition its start, unless it has an offset. Without a subscriber there is no position
-// to lose, and the offset would look like the commit of an assign() consumer (hasOutsideCommit).
-func (c *control) storeStarts(e Editor, starts []Target, pauses Pauses, topics Topics) {
-	id := c.group.id
-	for _, start := range starts {
-		hasConsumers, isSubscribed := e.s.Subscribes(id, start.Topic)
-		if hasConsumers && isSubscribed && pauses.Has(start.partition()) && !c.isChangelog(start.Topic) {
-			e.StartAt(id, start.partition(), start.Offset, topics)
-		}
-	}
-}
-
 // withEntries returns a copy of the Control with other pauses, and without the rules that await an offset.
 func (c *control) withEntries(entries PauseEntries) Control {
 	planned := c.Control

@@ -7,8 +7,8 @@ import (
 )
 
 // In a partition without an offset, only the consumer knows the position, and a pause discards that. With
-// auto.offset.reset=latest, it would continue at the new end of the log. So such a partition is not resumed: when its
-// pause ends, it awaits an offset under a rule of its own.
+// auto.offset.reset=latest, it would continue at the new end of the log. So a partition that has got no start
+// (starts.go) is not resumed: when its pause ends, it awaits an offset under a rule of its own.
 
 // StartSearchInterval is how often the sidecars look for offsets that they can give to paused partitions.
 const StartSearchInterval = 2 * time.Second

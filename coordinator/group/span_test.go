@@ -100,6 +100,9 @@ func describeWork(w Work) (text string) {
 	if w.NeverCommitted {
 		text += " uncommitted"
 	}
+	if w.Beginning != nil {
+		text += fmt.Sprint(" from ", *w.Beginning)
+	}
 	return text
 }
 

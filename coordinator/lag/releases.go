@@ -2,23 +2,17 @@ package lag
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/internal/listoffsets"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // ClockSkew is how far apart the clocks of the sidecars and the brokers may be.
 const ClockSkew = time.Second
-
-// logStartTimeout limits the lookup that only makes a count more exact.
-const logStartTimeout = time.Second
 
 // Release is a release of a group's application, with what it has processed and the ways to repeat that.
 type Release struct {
@@ -79,7 +73,7 @@ func (h *CommitHistory) AddReleases(releases []group.Release, work map[group.Rel
 		r := Release{Release: stored, Work: work[stored.ReleaseID], Incomplete: h.whyIncomplete(stored)}
 		r.Complete = r.Incomplete == ""
 		r.RecordedSince = recordingStart(releases[:i])
-		r.summarize(nil)
+		r.summarize()
 
 		r.NoUndo = r.Incomplete
 		for _, start := range h.timesBefore(stored, releases[:i]) {
@@ -160,17 +154,14 @@ func (h *CommitHistory) whyUnsafe(from, until time.Time) string {
 	return ""
 }
 
-// summarize derives Topics, Partitions and Records from Work. Without the start of a log, it counts from the first commit there.
-func (r *Release) summarize(logStarts map[TopicPartition]int64) {
+// summarize derives Topics, Partitions and Records from Work.
+func (r *Release) summarize() {
 	r.Topics = nil
 	r.Records = 0
 	for _, w := range r.Work {
 		var records int64
 		for _, offsets := range w.Committed {
 			records += offsets[1] - offsets[0]
-		}
-		if start, isKnown := logStarts[TopicPartition{w.Topic, w.Partition}]; isKnown && w.FromStartOfLog {
-			records += max(0, w.Committed[0][0]-start)
 		}
 		if records == 0 {
 			continue
@@ -189,28 +180,6 @@ func (r *Release) summarize(logStarts map[TopicPartition]int64) {
 		names = append(names, formatTopic(t))
 	}
 	r.Partitions = phrase.ShortList(names, " and ")
-}
-
-// CountFromLogStarts adds the records before a release's first commit, where the group had no offset.
-func (h *CommitHistory) CountFromLogStarts(ctx context.Context, upstream api.Requester) {
-	wanted := map[TopicPartition]int64{}
-	for _, r := range h.Releases {
-		for _, w := range r.Work {
-			if w.FromStartOfLog {
-				wanted[TopicPartition{w.Topic, w.Partition}] = listoffsets.Earliest
-			}
-		}
-	}
-	if len(wanted) == 0 {
-		return
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, logStartTimeout)
-	defer cancel()
-	starts, _ := ListOffsets(ctx, upstream, wanted, ReadUncommitted)
-	for i := range h.Releases {
-		h.Releases[i].summarize(starts)
-	}
 }
 
 // SuggestUndos adds to each release the commands that repeat its records. flags make them reach the sidecars.

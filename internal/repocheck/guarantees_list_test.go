@@ -80,6 +80,8 @@ var guaranteeTests = map[string][]string{
 	"A pause skips no record.": {
 		"TestTimedPauseSkipsNoRecord",
 		"TestPauseSkipsNoRecordInPartitionsWithoutAnOffset",
+		"TestPauseSkipsNoRecordIfTheBeginningIsUnknown",
+		"TestCommandsSkipNothingInPartitionsThatTheyDoNotName",
 		"TestPauseSkipsNoRecordAfterEveryDiskIsLost",
 		"TestPauseSkipsNothingInQuietPartition",
 	},

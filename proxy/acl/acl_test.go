@@ -198,6 +198,9 @@ func TestControlResponseHidesTopics(t *testing.T) {
 			},
 			Seeks: []group.Seek{{Target: group.Target{Topic: "open"}}, {Target: group.Target{Topic: "secret"}}},
 		},
+		Starts: &group.StartPlan{
+			Found: []group.Target{{Topic: "open"}, {Topic: "secret"}}, Missing: []group.MissingStart{{Topic: "secret"}},
+		},
 	})
 	req := command.ControlRequest("g", nil, true)
 	if !planFor(req, onGroup(describe, "g")).FilterResponse {
@@ -209,8 +212,11 @@ func TestControlResponseHidesTopics(t *testing.T) {
 		Resources: []kmsg.IncrementalAlterConfigsResponseResource{{ErrorMessage: new(string(described))}},
 	}
 	k.Response(req, resp)
-	if got := *resp.Resources[0].ErrorMessage; strings.Contains(got, "secret") || strings.Count(got, `"open"`) != 6 {
+	if got := *resp.Resources[0].ErrorMessage; strings.Contains(got, "secret") || strings.Count(got, `"open"`) != 7 {
 		t.Error(got)
+	}
+	if got := *resp.Resources[0].ErrorMessage; !strings.Contains(got, `"hidden":2`) {
+		t.Errorf("want a count of the hidden partitions without an offset, got %s", got)
 	}
 }
 

@@ -157,6 +157,12 @@ func (c *Check) hideInDescription(text string) *string {
 		hiddenOffset := func(o group.UnmirroredOffset) bool { return hidden(o.Topic) }
 		mirror.Pending = slices.DeleteFunc(mirror.Pending, hiddenOffset)
 	}
+	if starts := description.Starts; starts != nil {
+		count := len(starts.Found) + len(starts.Missing)
+		starts.Found = slices.DeleteFunc(starts.Found, func(t group.Target) bool { return hidden(t.Topic) })
+		starts.Missing = slices.DeleteFunc(starts.Missing, func(m group.MissingStart) bool { return hidden(m.Topic) })
+		starts.Hidden = count - len(starts.Found) - len(starts.Missing)
+	}
 	visible, _ := json.Marshal(description)
 	return new(string(visible))
 }
@@ -194,7 +200,7 @@ func (c *Check) commandError(r *kmsg.IncrementalAlterConfigsRequestResource, val
 //
 // Asking for a group's state needs Describe. Adopting, handing over, pausing, resuming and throttling need Read,
 // with which a client could also remove the group's members. So does adding an event, or a malformed command.
-// Storing an offset, in a seek or at the start of a pause, needs what a commit needs.
+// Storing an offset, in a seek or as the start of a partition without one, needs what a commit needs.
 func commandNeeds(config kmsg.IncrementalAlterConfigsRequestResourceConfig) (op kmsg.ACLOperation, topics []string) {
 	if config.Name != command.ControlConfig || config.Value == nil {
 		return read, nil

@@ -21,7 +21,8 @@ type application struct {
 	cost         time.Duration // of a record
 	isHurrying   atomic.Bool   // records cost next to nothing
 
-	checksDeliveries bool // see limits_test.go
+	checksDeliveries bool    // see limits_test.go
+	neverCommitsIn   []int32 // see quiet_test.go
 
 	w        *world
 	replicas []*replica // only for the test's goroutine

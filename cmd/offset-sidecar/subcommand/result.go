@@ -40,8 +40,8 @@ func (o *Outcome) Conclude(final Outcome) { *o = final }
 // Step is a command that a subcommand suggests.
 type Step struct {
 	// In `next`, what the command is for: `backfill` the saved offsets, `advance` the group past a backfill, `resume` it,
-	// `seek_by_time` instead of an import, `keep_skipped` records out of an undo, or give partitions without an offset one
-	// with `skip_old_records` or `read_whole_log`.
+	// `seek_by_time` instead of an import, `keep_skipped` records out of an undo, give partitions without an offset one
+	// with `skip_old_records` or `read_whole_log`, or `delete_offsets` that a group which never commits has got.
 	Purpose string `json:"purpose,omitempty"`
 	phrase.Command
 	Input []string `json:"stdin,omitempty"` // The lines to send to the command's standard input.

@@ -182,7 +182,13 @@ func TestSkipRemovesMemberThatHasHungForAMinute(t *testing.T) {
 			if took := time.Since(began); took > 16*time.Second {
 				t.Errorf("the offset was written after %v, want 15s", took)
 			}
-			out := g.expectExit(seek, name, exit.OK, "Stalled: worker-7", "removed worker-7")
+
+			// That consumer has chosen its own offset, so nothing shows where it began in its other partitions.
+			wantCode := exit.OK
+			if name == "without an offset" {
+				wantCode = exit.Partial
+			}
+			out := g.expectExit(seek, name, wantCode, "Stalled: worker-7", "removed worker-7")
 			cmdtest.AssertLacks(t, out, "left the group")
 		})
 	}

@@ -56,9 +56,9 @@ func restoringArgs(until time.Time, by group.Author) (args []string) {
 	return args
 }
 
-// validate returns the group's state if the sidecars would accept the command.
+// validate returns the group's state if the sidecars would accept the command, and adds the command's starts.
 func (p *controlChange) validate(ctx context.Context) (*group.Description, error) {
-	d, err := p.client.Validate(ctx, p.group, &p.cmd)
+	d, err := p.client.ValidateWithStarts(ctx, p.group, &p.cmd)
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		known, _, _ := p.client.Kafka.FindGroups(ctx, p.group)
 		if isUnlisted := known[p.group].Group == ""; isUnlisted {

@@ -38,6 +38,7 @@
 //
 // With --release, an undo (undorelease.go) and a range go by the offsets that the sidecars have recorded for it (release.go).
 // They take several releases at once (releaseset.go), and first wait for them to leave the group (releasewait.go).
+// They leave out what precedes an unknown beginning (releaseunknown.go).
 //
 // # Changing a running group
 //
@@ -49,8 +50,9 @@
 // (frameworks.go), remove only stalled members unless told otherwise (removal.go), and report members that do not
 // survive the change (memberwatch.go).
 //
-// A pause gives offsets to the partitions that lack one (pausestart.go), or a resume reports that they stay paused
-// (pauseawaiting.go). They share controlchange.go with a throttle, and like it wait for Kafka's copy (pausecopy.go).
+// They show the offsets that the sidecars find for partitions without one, and name those that get none (starts.go). If
+// such a partition is paused, it stays so (pauseawaiting.go). A pause and a resume share controlchange.go with a throttle,
+// and like it wait for Kafka's copy (pausecopy.go).
 //
 // # Range files
 //

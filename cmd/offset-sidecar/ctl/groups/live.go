@@ -86,6 +86,8 @@ func (r *reset) printLiveSeeks(ctx context.Context, plan *offsets.Plan) (seeks [
 		}
 		writeRows(r.invocation.Stdout, r.result.putRows(seek.plannedRows()), "RECORDS")
 		seek.printPlan(ctx, r)
+		seek.printStarts(planned.State, &planned.Command)
+		seek.warnOfSkipRisk(newSkipRisk(missingIn(planned.State.Starts), planned.State.Starts.Hidden))
 		seeks = append(seeks, seek)
 	}
 	return seeks
@@ -104,23 +106,28 @@ func (r *reset) runLiveSeeks(ctx context.Context, plan *offsets.Plan, seeks []*l
 	followLiveSeeks(ctx, r.client, started, deadline)
 
 	var changed []offsets.Position
+	var riskErr error
 	for _, s := range started {
 		s.stopWaiting(ctx)
 		s.printResult(r.result.putRows(s.finalRows()))
 		anySucceeded := s.collectOutcomes(r.skips)
 		succeeded = succeeded || anySucceeded
 		changed = append(changed, offsets.NewPositions(s.changes())...)
+		for _, row := range s.impact.Starts {
+			changed = append(changed, offsets.Position{Group: row.Group, Topic: row.Topic, Partition: row.Partition, Offset: row.To})
+		}
+		riskErr = errors.Join(riskErr, s.skipRiskError())
 	}
 	*r.skips = append(*r.skips, plan.AwaitMirrored(ctx, changed)...)
 
 	// Offsets may have changed even where no consumer has followed, so the error must not say that nothing was done.
 	switch {
 	case len(*r.skips) == 0:
-		return nil
+		return exit.PartialError(riskErr)
 	case succeeded:
-		return exit.PartialError(r.skips.List("not every partition has followed:"))
+		return exit.PartialError(errors.Join(r.skips.List("not every partition has followed:"), riskErr))
 	}
-	return r.skips.List("no partition is known to have followed:")
+	return errors.Join(r.skips.List("no partition is known to have followed:"), riskErr)
 }
 
 // startLiveSeeks sends the seeks, returns those that were accepted, and adds the others to skips. Of the others, one
@@ -141,6 +148,7 @@ func startLiveSeeks(
 			}
 			continue
 		}
+		s.noteStoredStarts(s.state)
 		started = append(started, s)
 	}
 	return started, othersMayHaveStarted

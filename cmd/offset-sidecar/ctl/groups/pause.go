@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/urfave/cli/v2"
 )
@@ -66,7 +67,7 @@ type pauseChange struct {
 	resumed []group.Partition
 	// stalled has the names of the members in cmd.Stalled.
 	stalled []group.MemberName
-	// uncommitted has the partitions without an offset that a pause takes from the members, or that a resume covers.
+	// uncommitted has the partitions that a pause takes from the members, or that a resume covers, and that get no offset.
 	uncommitted []uncommitted
 }
 
@@ -198,11 +199,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		p.printRemoval(&p.cmd, p.stalled)
 	}
 
-	p.planStarts(ctx, d)
-	p.checkStarts(ctx)
-	if !p.invocation.Bool("execute") {
-		p.printPlannedStarts(d)
-	}
+	p.planPauseStarts(ctx, d)
 	return true, nil
 }
 
@@ -266,6 +263,9 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (has
 		p.impact.Affected = printImpact(p.invocation.Stdout, d, nil)
 		p.printRemoval(&p.cmd, p.stalled)
 	}
+
+	p.printStarts(d, &p.cmd)
+	p.warnOfSkipRisk(newSkipRisk(missingIn(d.Starts), d.Starts.Hidden))
 
 	p.resumed, err = p.partitionsToReassign(ctx, d)
 	p.uncommitted = pausedWithoutOffset(d, p.resumed)
@@ -336,8 +336,6 @@ func subscribedPartitions(ctx context.Context, k *remote.Kafka, d *group.Descrip
 
 // run executes the command and waits until the members have followed.
 func (p *pauseChange) run(ctx context.Context) error {
-	p.applyStartRules(ctx)
-
 	action := p.cmd.Action
 	hintAt := time.Now().Add(removalHintAfter)
 	deadline := time.Now().Add(controlWait(p.invocation))
@@ -348,12 +346,13 @@ func (p *pauseChange) run(ctx context.Context) error {
 
 	// The command is now in force, however the wait ends.
 	p.result.Accepted = true
+	p.noteStoredStarts(state)
 	if action == group.PauseAction && !p.cmd.MayOverwrite {
 		p.result.ID = p.cmd.NewPauseID()
 	}
 	defer p.printUndo()
 	if action == group.PauseAction {
-		defer func() { p.printStarts(state) }()
+		defer func() { p.printAwaiting(state, stillWithoutOffset(state, p.uncommitted)) }()
 	}
 	offsetDeadline := time.Now().Add(min(offsetWait, time.Until(deadline)))
 
@@ -408,7 +407,14 @@ func (p *pauseChange) finish(ctx context.Context, d *group.Description) error {
 	}
 	p.result.Followed = true
 	p.printResult(d)
-	return exit.PartialError(errors.Join(p.awaitingError(d, p.awaitingIn(d)), p.copyError(ctx, d)))
+	return exit.PartialError(errors.Join(p.awaitingError(d, p.awaitingIn(d)), p.skipRiskError(), p.copyError(ctx, d)))
+}
+
+// leavesOut reports whether the command does not apply to a partition.
+func (p *pauseChange) leavesOut(partition group.Partition) bool {
+	isCovered := anyCovers(p.cmd.Targets, partition.Topic, partition.Index)
+	isExcepted := anyCovers(p.cmd.Except, partition.Topic, partition.Index)
+	return !isCovered || isExcepted || quirks.IsChangelog(p.assignor, p.group, partition.Topic)
 }
 
 // isReplaced reports whether a target is no longer in the state that the command has put it in.

@@ -11,7 +11,7 @@ import (
 )
 
 // A pause, resume or throttle of a mirrored group succeeds only once the upstream cluster has the group's pauses and limit,
-// and the first offsets that the pauses have led to. There they survive the loss of the sidecars' disks.
+// and the first offsets that the command has led to. There they survive the loss of the sidecars' disks.
 
 // awaitCopy waits briefly for that, and returns the latest state.
 func (p *controlChange) awaitCopy(ctx context.Context, state *group.Description) *group.Description {
@@ -32,13 +32,13 @@ func (p *controlChange) isBeingCopied(d *group.Description) bool {
 	return awaitsPauses || (p.hasUncopiedStart(d) && d.OffsetCopy.Problem == "")
 }
 
-// hasUncopiedStart reports whether one of the command's partitions has an offset only in the sidecars.
+// hasUncopiedStart reports whether a partition that the command has paused, resumed or given a start has an offset only
+// in the sidecars.
 func (p *controlChange) hasUncopiedStart(d *group.Description) bool {
-	if p.cmd.Action == group.ThrottleAction {
-		return false
-	}
+	started := coverageOf(p.cmd.Starts)
 	return d.OffsetCopy != nil && slices.ContainsFunc(d.OffsetCopy.Pending, func(o group.UnmirroredOffset) bool {
-		return o.Stored < 0 && anyCovers(p.cmd.Targets, o.Topic, o.Partition)
+		isTarget := p.cmd.Action != group.ThrottleAction && anyCovers(p.cmd.Targets, o.Topic, o.Partition)
+		return o.Stored < 0 && (isTarget || started.has(o.Topic, o.Partition))
 	})
 }
 

@@ -46,6 +46,8 @@ type progress struct {
 	lastPrinted map[string]string
 	// impact collects the members that the text names.
 	impact *memberImpact
+	// risk is what warnOfSkipRisk has named.
+	risk skipRisk
 }
 
 func newProgress(c *subcommand.Invocation, id string) progress {

@@ -108,6 +108,8 @@ type rangeResult struct {
 	hasMembers bool
 	// skips has the records in the ranges that an operator has skipped.
 	skips []timeline.Skip
+	// unknownParts has what the ranges of a release leave out.
+	unknownParts unknownParts
 }
 
 // groupsRange implements 'groups range'.

@@ -143,7 +143,6 @@ func (q *rangeQuery) rangesOf(ctx context.Context, r *foundRelease) (*rangeResul
 		return nil, err
 	}
 
-	var fromStart []group.Partition
 	for _, w := range work {
 		p, topic := w.TopicPartition(), topics[w.Topic]
 		if _, exists := topic.Partitions[w.Partition]; !exists {
@@ -157,14 +156,6 @@ func (q *rangeQuery) rangesOf(ctx context.Context, r *foundRelease) (*rangeResul
 		}
 
 		q.addWork(result, log, rangefile.TopicID(topic.ID), &w)
-		if w.FromStartOfLog || w.NeverCommitted && len(w.Skipped) > 0 {
-			fromStart = append(fromStart, p)
-		}
-	}
-
-	if len(fromStart) > 0 {
-		result.warnings.Add(listPartitions(fromStart),
-			errors.New("the group had no offset before this release, so its records are taken from the start of the log"))
 	}
 	result.ranges = result.ranges.Union(nil)
 	return result, nil
@@ -181,6 +172,7 @@ func (q *rangeQuery) addWork(result *rangeResult, log *timeline.Log, id rangefil
 		return
 	}
 
+	result.unknownParts.add(log.Partition, found.Unknown, q.To)
 	q.addRemarks(result, log.Partition, &timeline.Range{Deleted: found.Deleted})
 	for _, s := range found.Spans {
 		result.ranges = append(result.ranges,
@@ -220,6 +212,7 @@ func (q *rangeQuery) printRelease(ctx context.Context) error {
 		}
 		result.lost.Add("the file", q.incompleteError(r))
 	}
+	q.reportUnknownInRange(result)
 	result.lost = append(result.lost, found.unrecorded()...)
 	for _, r := range found.running() {
 		result.lost.Add(r.String(), errors.New("it is still running, and continues to process records; "+

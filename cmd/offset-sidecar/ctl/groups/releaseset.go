@@ -85,6 +85,7 @@ func (q *rangeQuery) rangesOfAll(ctx context.Context, all foundReleases) (*range
 		result.ranges = result.ranges.Union(one.ranges)
 		result.unknown = append(result.unknown, one.unknown...)
 		result.lost = append(result.lost, one.lost...)
+		result.unknownParts = append(result.unknownParts, one.unknownParts...)
 		result.warnings = append(result.warnings, one.warnings...)
 
 		if r.Complete && !r.RecordedSince.IsZero() && !r.MayHaveRunUnrecorded() {

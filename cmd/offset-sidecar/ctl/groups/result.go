@@ -143,6 +143,10 @@ type memberImpact struct {
 	Stalled []group.MemberName `json:"stalled_members"`
 	// The members that have left or fallen silent during the change, and may need a restart.
 	Lost []group.MemberName `json:"lost_members"`
+	// The offsets that the change first stores where the group has none, so that its rebalance skips no record.
+	Starts []offsetRow `json:"stored_offsets"`
+	// The partitions that get no such offset, and in which a consumer with `auto.offset.reset=latest` may skip records.
+	MaySkip []offsets.NamedPartition `json:"may_skip"`
 }
 
 // pauseResult is the JSON output of 'groups pause' and 'groups resume'.
@@ -165,8 +169,6 @@ type pauseResult struct {
 	Accepted bool `json:"accepted"`
 	// Whether the members have revoked the partitions, or have got them back.
 	Followed bool `json:"followed"`
-	// The oldest offsets that the pause stores where the group has none.
-	Starts []offsetRow `json:"stored_offsets"`
 	// The partitions without an offset. They stay paused after a resume, until one of the commands in `next` sets one.
 	Awaiting []offsets.NamedPartition `json:"held"`
 }
@@ -177,20 +179,6 @@ func (r *pauseResult) addTargets(targets []group.Target) {
 	}
 }
 
-func (r *pauseResult) addStarts(stored []uncommitted) {
-	state := rowPlanned
-	if r.Accepted {
-		state = rowChanged
-	}
-	for _, u := range stored {
-		r.Starts = append(r.Starts, offsetRow{
-			Group: r.Group, Topic: u.Topic, Partition: u.Index, From: offsets.None, To: u.start, State: state,
-		})
-	}
-}
-
 func (r *pauseResult) addAwaiting(awaiting []uncommitted) {
-	for _, u := range awaiting {
-		r.Awaiting = append(r.Awaiting, offsets.NamedPartition{Topic: u.Topic, Partition: u.Index})
-	}
+	r.Awaiting = append(r.Awaiting, namedPartitions(awaiting)...)
 }

@@ -58,6 +58,8 @@ type throttleResult struct {
 type throttleChange struct {
 	controlChange
 	result *throttleResult
+	// prefetchErr is set if a partition without an offset prevents the revocation.
+	prefetchErr error
 }
 
 func groupsThrottle(c *subcommand.Invocation, result *throttleResult) error {
@@ -182,13 +184,19 @@ func (t *throttleChange) planRevocation(d *group.Description) {
 	case len(d.Control.Pauses) > 0 && !slices.ContainsFunc(d.Members, hasPartitions):
 		phrase.Fprintf(out, "The group is paused, so the limit applies from its first record after the resume.\n")
 	case d.KeepsPrefetch != "":
+		// Without a rebalance, no partition needs an offset.
+		t.cmd.Starts = nil
 		t.announceWarning("prefetch", "the records that the consumers have prefetched are not slowed, because "+d.KeepsPrefetch)
+		if risk := newSkipRisk(missingIn(d.Starts), d.Starts.Hidden); risk.exists() {
+			t.prefetchErr = fmt.Errorf("the limit is in force, but does not slow what the consumers have prefetched: %s", risk)
+		}
 	default:
 		t.result.Revokes = true
 		stalled := sidecars.AddStalled(&t.cmd, d)
 		phrase.Fprintf(out, "The members revoke their partitions once, to drop the records that they have prefetched.\n")
 		t.impact.Affected = printImpact(out, d, t.cmd.Targets)
 		t.printRemoval(&t.cmd, stalled)
+		t.printStarts(d, &t.cmd)
 	}
 }
 
@@ -202,6 +210,7 @@ func (t *throttleChange) run(ctx context.Context) error {
 
 	// The command is now in force, however the wait ends.
 	t.result.Accepted = true
+	t.noteStoredStarts(state)
 	defer t.printUndo()
 	if t.result.Revokes {
 		if state, err = t.awaitRevocation(ctx, state, deadline); err != nil {
@@ -217,7 +226,7 @@ func (t *throttleChange) run(ctx context.Context) error {
 		phrase.Fprintf(t.invocation.Stdout, "Limited group %s to %s. If more arrive, its lag will grow, which can trigger "+
 			"an autoscaler.\n", phrase.Group(t.group), report.FormatLimit(t.cmd.Rate))
 	}
-	return exit.PartialError(t.copyError(ctx, state))
+	return exit.PartialError(errors.Join(t.prefetchErr, t.copyError(ctx, state)))
 }
 
 // awaitRevocation waits until the members have revoked their partitions and are reading again. It returns the latest state.

@@ -93,6 +93,7 @@ func (q *rangeQuery) releasePositions(
 		return nil, err
 	}
 	result.Skipped = append(append(result.Skipped, found.unknown...), found.lost...)
+	q.reportUnknownInUndo(found.unknownParts, r[0].history, result)
 
 	var replayed rangefile.Ranges
 	var behind []group.Partition
@@ -126,6 +127,9 @@ func (q *rangeQuery) releasePositions(
 	}
 	if len(wanted) == 0 {
 		fmt.Fprintln(c.Stdout, "There is nothing to rewind.")
+		if len(found.unknownParts) > 0 {
+			return nil, result.Skipped.PartialFailure()
+		}
 		return nil, errNothingToUndo
 	}
 

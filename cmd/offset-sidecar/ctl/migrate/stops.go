@@ -56,7 +56,7 @@ func (m *migration) printWhoStops(ctx context.Context) {
 
 		// After a real migration, the sidecars name these partitions themselves.
 		if unstarted := unstartedPartitions(r); unstarted != "" && !m.c.Bool("execute") {
-			m.warn(id, ownership.UnstartedWarning(unstarted))
+			m.warn(id, "unless the sidecars have seen where its consumers began, "+ownership.UnstartedWarning(unstarted))
 		}
 	}
 }

@@ -6,7 +6,8 @@
 // also be a broker's, which [Client.Identify] finds out (server.go).
 //
 //   - Views are read-only reports, from either port of a sidecar (view.go).
-//   - Control commands seek, pause or resume a running group, or add an event to it (control.go).
+//   - Control commands seek, pause or resume a running group, or add an event to it (control.go). They bring the offsets
+//     that the sidecars have found for partitions without one (starts.go).
 //   - Migrations change a group's owner (owners.go).
 //
 // If a sidecar's ports are only partly forwarded, errors name the missing ones (portforward.go).

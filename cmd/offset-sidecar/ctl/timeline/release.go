@@ -14,6 +14,8 @@ type ReleaseRange struct {
 	Spans []Span
 	// Deleted is from the first to the last of its committed offsets that Kafka has deleted.
 	Deleted Span
+	// Unknown is what Spans leave out at the start of the log, because nothing shows where the release began.
+	Unknown Span
 }
 
 // OfRelease returns the range for a release's work. The log's window is the time in which the release had members.
@@ -39,15 +41,28 @@ func OfRelease(log *Log, work *group.Work) (r ReleaseRange, err error) {
 		}
 	}
 	if work.FromStartOfLog {
-		add(log.Start, work.Committed[0][0])
+		r.Unknown = Span{log.Start, work.Committed[0][0]}
 	}
 
+	// Without an offset, it has read nothing before its beginning.
+	var lowest int64
+	if work.Beginning != nil {
+		lowest = *work.Beginning
+	}
 	for _, offsets := range work.Skipped {
-		add(offsets[0], min(offsets[1], log.firstWellAfter))
+		start, stop := max(offsets[0], lowest), min(offsets[1], log.firstWellAfter)
+
+		// An operator's first offset counts as a skip from 0.
+		hasUnknownBeginning := work.NeverCommitted && work.Beginning == nil
+		if hasUnknownBeginning && start == 0 {
+			start = min(stop, log.firstNear)
+			r.Unknown = Span{log.Start, max(r.Unknown.Stop, start)}
+		}
+		add(start, stop)
 	}
 	if work.NeverCommitted {
 		// Its successor reads the older records again, unless it starts at the end of the log, as the release then did.
-		add(log.firstNear, log.firstWellAfter)
+		add(max(log.firstNear, lowest), log.firstWellAfter)
 	}
 
 	slices.SortFunc(r.Spans, func(a, b Span) int { return cmp.Compare(a.Start, b.Start) })

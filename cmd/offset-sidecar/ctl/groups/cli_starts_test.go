@@ -23,19 +23,11 @@ func commitEnd(ctx context.Context, consumer *kgo.Client, partitions ...int32) e
 	return consumer.CommitRecords(ctx, records...)
 }
 
-// lengthen adds 1,000 records to partitions of t.
-func (g *liveGroup) lengthen(partitions ...int32) {
+// hideBeginnings restarts the sidecar, which then does not know where the consumer began.
+func (g *liveGroup) hideBeginnings() {
 	g.t.Helper()
-	var records []*kgo.Record
-	for _, partition := range partitions {
-		for range 1000 {
-			records = append(records, &kgo.Record{Topic: "t", Partition: partition})
-		}
-	}
-	producer := cmdtest.Client(g.t, g.upstream, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	if err := producer.ProduceSync(g.t.Context(), records...).FirstErr(); err != nil {
-		g.t.Fatal(err)
-	}
+	g.restartSidecar()
+	time.Sleep(10 * time.Second)
 }
 
 // runPrinted runs the first printed seek that matches a pattern.
@@ -48,25 +40,60 @@ func (g *liveGroup) runPrinted(out, pattern string) {
 	g.expect(command[1], exit.OK)
 }
 
-func TestPauseStoresOldestOffsetOfShortLog(t *testing.T) {
+func TestPlanShowsTheStartsThatThePauseStores(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		g := startLiveGroup(t, kgo.DisableAutoCommit())
 		wait.NoError(t, func() error { return commitEnd(t.Context(), g.consumer, 0) })
 
-		g.expect("pause g --topic t:0,1,2", exit.OK, "no offset in t-1, t-2", "20 records")
+		g.expect("pause g --topic t:0,1", exit.OK, "no offset in 3 partitions", "t-1 at 0, t-2 at 0.* t-3 at 0")
 		g.expectOffsets("g,t,0,10")
 
-		out := g.expect("pause g --topic t:0,1,2 --execute", exit.OK, "Stored the oldest offset in t-1, t-2")
-		cmdtest.AssertLacks(t, out, "do not resume")
-		g.expectOffsets("g,t,0,10 g,t,1,0 g,t,2,0")
+		out := g.expect("pause g --topic t:0,1 --execute -o json", exit.OK,
+			`(?s)"stored_offsets": \[[^]]*"partition": 3,\s*"from": -1,\s*"to": 0,\s*"state": "changed"`)
+		cmdtest.AssertLacks(t, out, "do not resume", "never committed")
+		g.expectOffsets("g,t,0,10 g,t,1,0 g,t,2,0 g,t,3,0")
+	})
+}
 
-		g.runPrinted(out, "--topic t:1,2 --to 10 ")
+func TestCommandsNameThePartitionsWhoseBeginningIsUnknown(t *testing.T) {
+	t.Parallel()
+	const named = "no offset in t-2, t-3, and gets none, because the sidecars have not seen where the consumer began"
+	for command, effect := range map[string]string{
+		"pause g --topic t:0":              "Paused t-0",
+		"seek g --topic t:0 --to 8 --live": "1 of 1 partition followed",
+	} {
+		t.Run(strings.Fields(command)[0], func(t *testing.T) {
+			t.Parallel()
+			memnet.Test(t, func(t *testing.T) {
+				g := startLiveGroup(t, kgo.DisableAutoCommit())
+				wait.NoError(t, func() error { return commitEnd(t.Context(), g.consumer, 0, 1) })
+				g.hideBeginnings()
+
+				g.expect(command, exit.OK, "warning: the group has "+named)
+				out := g.expect(command+" --execute -o json", exit.Partial, effect, "may have skipped records: the group has "+named,
+					`(?s)"may_skip": \[[^]]*"partition": 2[^]]*"partition": 3`)
+				g.runPrinted(out, "--topic t:2,3 --to 10 --live --execute")
+			})
+		})
+	}
+}
+
+func TestThrottleKeepsPrefetchedRecordsIfABeginningIsUnknown(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		g := startLiveGroup(t, kgo.DisableAutoCommit())
+		wait.NoError(t, func() error { return commitEnd(t.Context(), g.consumer, 0, 1, 2) })
+		g.hideBeginnings()
+
+		g.expect("throttle g --rate 5 --execute", exit.Partial, "Limited group g", "does not slow what the consumers have prefetched",
+			"no offset in t-3")
+		g.expect("throttle g --rate 50 --execute", exit.OK)
 		g.expectOffsets("g,t,0,10 g,t,1,10 g,t,2,10")
 	})
 }
 
-func TestResumeLeavesLongLogWithoutOffsetPaused(t *testing.T) {
+func TestResumeLeavesPartitionWithUnknownBeginningPaused(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		commitOne := func(ctx context.Context, consumer *kgo.Client, revoked map[string][]int32) {
@@ -76,14 +103,12 @@ func TestResumeLeavesLongLogWithoutOffsetPaused(t *testing.T) {
 		}
 		g := startLiveGroup(t, kgo.DisableAutoCommit(), kgo.OnPartitionsRevoked(commitOne))
 		wait.NoError(t, func() error { return commitEnd(t.Context(), g.consumer, 0, 1) })
-		g.lengthen(2, 3)
+		g.hideBeginnings()
 
-		time.Sleep(time.Second)
-
-		g.expect("pause g", exit.OK, "warning: .*do not resume t-2, t-3", "--topic t:2,3 --to 0 ")
+		g.expect("pause g", exit.OK, "warning: .*do not resume t-2, t-3", "--topic t:2,3 --to earliest ")
 
 		// The consumer commits in t-2 as it revokes it.
-		out := g.expect("pause g --execute", exit.OK, "warning: .*do not resume t-3", "--topic t:3 --to 0 ",
+		out := g.expect("pause g --execute", exit.OK, "warning: .*do not resume t-3", "--topic t:3 --to earliest ",
 			"may still be processing")
 		cmdtest.AssertLacks(t, out, "t:2")
 		g.expectOffsets("g,t,0,10 g,t,1,10 g,t,2,10")
@@ -99,7 +124,7 @@ func TestResumeLeavesLongLogWithoutOffsetPaused(t *testing.T) {
 		g.consumer.LeaveGroup()
 		out = g.expect("resume g --execute", exit.Partial, "do not resume t-3")
 		g.runPrinted(out, "--topic t:3 --to 20")
-		g.expectOffsets("g,t,0,10 g,t,1,10 g,t,2,10 g,t,3,1010")
+		g.expectOffsets("g,t,0,10 g,t,1,10 g,t,2,10 g,t,3,10")
 		g.awaitReport("resume", "Not paused")
 	})
 }
@@ -110,7 +135,7 @@ func TestPauseStoresNothingInGroupWithoutOffsets(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		g := startLiveGroup(t, kgo.DisableAutoCommit())
 		moment()
-		g.expect("pause g --execute", exit.OK, "do not resume", "has never committed", "--topic t:0,1,2,3 --to 10 ")
+		g.expect("pause g --execute", exit.OK, "do not resume", "has never committed a record", "--topic t:0,1,2,3 --to 10 ")
 		out := g.expect("resume g --execute", exit.Partial, "except in topic t")
 		g.expectOffsets("")
 
