@@ -3,6 +3,7 @@ package incidents
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -108,10 +109,12 @@ func (o *operator) checkReleases() {
 		r := o.run("groups", "range", a.group, "--release", release)
 		o.w.tell("%s: range --release %s: exit %d", o.name, release, r.code)
 
+		// No sidecar can tell whose Fetch requests those with another client id are.
+		hidesBeginning := a.fetchesAsOther && strings.Contains(r.text, "where the release began")
 		if r.code == 0 {
 			file, _ := rangefile.Parse("stdout", []byte(r.stdout)) // an empty one is refused
 			a.checkReleaseRange(release, file)
-		} else if a.hasEverCommitted() && !o.w.hasPlayed(migration, retention, diskLoss, majorityLoss) {
+		} else if a.hasEverCommitted() && !hidesBeginning && !o.w.hasPlayed(migration, retention, diskLoss, majorityLoss) {
 			o.w.fail(ruleReleaseKnown, "the range of %s has exited with %d:\n%s", release, r.code, r.text)
 		}
 	}

@@ -28,7 +28,7 @@ func (c *consumer) resetMissing(offsets map[int32]int64) bool {
 		return true
 	}
 
-	broker := newFetcher(c.alive, c.pod, c.release, c.app.topic.name).conn
+	broker := c.newFetcher().conn
 	defer broker.close()
 	resp, err := call[*kmsg.ListOffsetsResponse](broker, req, requestTimeout)
 	if err != nil {
