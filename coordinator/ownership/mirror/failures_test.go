@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -290,6 +291,9 @@ func TestBusyGroupIsClaimed(t *testing.T) {
 		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
 		leave, instance := kmsg.NewPtrLeaveGroupRequest(), w.Mirror.Instance()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{InstanceID: &instance}}
+
+		// A write that is due at this instant would notice the loss, and make the placeholder rejoin before the check.
+		synctest.Wait()
 		w.Upstream.MustRequest(t, leave) // as if it had been silent for too long
 		w.ExpectEqual(w.Upstream.Members(t), "")
 		commits(20 * time.Second)
