@@ -27,6 +27,9 @@ type Release struct {
 	// joined later. What it may have processed before that time is unknown.
 	RecordedSince time.Time `json:"recorded_since,omitzero"`
 
+	// CompleteWhereVisible is set if it is incomplete only because the client may not describe some of its topics.
+	CompleteWhereVisible bool `json:"complete_where_visible,omitempty"`
+
 	// Incomplete says why the sidecars may not know all that it has processed.
 	Incomplete string    `json:"incomplete,omitempty"`
 	UndoTo     time.Time `json:"undo_to,omitzero"`  // a time for 'groups undo --to' that replays all it may have processed
@@ -99,7 +102,7 @@ func (h *CommitHistory) whyIncomplete(r group.Release) string {
 	case r.JoinedEarlier:
 		return "it may have run before the sidecars first saw it"
 	case !r.Complete:
-		return "some of its commits may be missing from the history, as after commits in Kafka or under version 0.9.0"
+		return "some of its commits may be missing from the history, as after commits in Kafka or under another version"
 	}
 	return ""
 }
@@ -180,6 +183,26 @@ func (r *Release) summarize() {
 		names = append(names, formatTopic(t))
 	}
 	r.Partitions = phrase.ShortList(names, " and ")
+}
+
+// HideTopics removes the release's work in some topics. It is then incomplete, because no command could repeat all of it.
+func (r *Release) HideTopics(isHidden func(topic string) bool) {
+	count := len(r.Work)
+	r.Work = slices.DeleteFunc(r.Work, func(w group.Work) bool { return isHidden(w.Topic) })
+	if len(r.Work) == count {
+		return
+	}
+	r.summarize()
+
+	if r.Complete {
+		r.Complete = false
+		r.CompleteWhereVisible = true
+		r.Incomplete = "it has also read topics that your login may not describe"
+		r.NoUndo = r.Incomplete
+		r.UndoTo = time.Time{}
+		r.Undo = ""
+		r.Range = ""
+	}
 }
 
 // SuggestUndos adds to each release the commands that repeat its records. flags make them reach the sidecars.

@@ -196,7 +196,9 @@ func TestControlResponseHidesTopics(t *testing.T) {
 			Entries: group.PauseEntries{
 				{Targets: []group.Target{{Topic: "secret", Partition: -1}}, Except: []group.Target{{Topic: "secret"}}},
 			},
-			Seeks: []group.Seek{{Target: group.Target{Topic: "open"}}, {Target: group.Target{Topic: "secret"}}},
+			Seeks:       []group.Seek{{Target: group.Target{Topic: "open"}}, {Target: group.Target{Topic: "secret"}}},
+			Replayed:    []group.Partition{{Topic: "open"}, {Topic: "secret"}},
+			Uncommitted: map[string]int32{"open": 1, "secret": 1},
 		},
 		Starts: &group.StartPlan{
 			Found: []group.Target{{Topic: "open"}, {Topic: "secret"}}, Missing: []group.MissingStart{{Topic: "secret"}},
@@ -212,7 +214,7 @@ func TestControlResponseHidesTopics(t *testing.T) {
 		Resources: []kmsg.IncrementalAlterConfigsResponseResource{{ErrorMessage: new(string(described))}},
 	}
 	k.Response(req, resp)
-	if got := *resp.Resources[0].ErrorMessage; strings.Contains(got, "secret") || strings.Count(got, `"open"`) != 7 {
+	if got := *resp.Resources[0].ErrorMessage; strings.Contains(got, "secret") || strings.Count(got, `"open"`) != 9 {
 		t.Error(got)
 	}
 	if got := *resp.Resources[0].ErrorMessage; !strings.Contains(got, `"hidden":2`) {

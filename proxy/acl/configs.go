@@ -2,6 +2,7 @@ package acl
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -151,6 +152,8 @@ func (c *Check) hideInDescription(text string) *string {
 			e.Except = slices.DeleteFunc(e.Except, hiddenTarget)
 		}
 		control.Seeks = slices.DeleteFunc(control.Seeks, func(s group.Seek) bool { return hidden(s.Topic) })
+		control.Replayed = slices.DeleteFunc(control.Replayed, func(p group.Partition) bool { return hidden(p.Topic) })
+		maps.DeleteFunc(control.Uncommitted, func(topic string, _ int32) bool { return hidden(topic) })
 	}
 
 	if mirror := description.OffsetCopy; mirror != nil {

@@ -95,6 +95,9 @@ func (s *Sidecar) buildCheckedView(ctx context.Context, view api.View, id string
 	if h, ok := value.(*lag.CommitHistory); ok {
 		h.Commits = slices.DeleteFunc(h.Commits, func(c group.Commit) bool { return hidden(c.Topic) })
 		h.Events = slices.DeleteFunc(h.Events, func(e group.Event) bool { return namesTopic(e, hidden) })
+		for i := range h.Releases {
+			h.Releases[i].HideTopics(hidden)
+		}
 		return h, nil
 	}
 
@@ -130,12 +133,13 @@ func namesTopic(value any, matches func(string) bool) bool {
 	walk = func(key string, node any) bool {
 		switch node := node.(type) {
 		case string:
-			return (key == "topic" || key == "topics" || key == "missing_topics") && matches(node)
+			return (key == "topic" || key == "Topic" || key == "topics" || key == "missing_topics") && matches(node)
 		case []any:
 			return slices.ContainsFunc(node, func(item any) bool { return walk(key, item) })
 		case map[string]any:
+			isByTopic := key == "uncommitted"
 			for key, item := range node {
-				if walk(key, item) {
+				if (isByTopic && matches(key)) || walk(key, item) {
 					return true
 				}
 			}

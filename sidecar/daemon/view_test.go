@@ -26,3 +26,17 @@ func TestCheckedReportHasNoJoinReasons(t *testing.T) {
 		t.Errorf("%s, %v", text, err)
 	}
 }
+
+func TestTopicsAreFoundAnywhereInTheControl(t *testing.T) {
+	for _, control := range []group.Control{
+		{Pauses: group.Pauses{{Topic: "payroll"}}},
+		{Uncommitted: map[string]int32{"payroll": 1}},
+		{Replayed: []group.Partition{{Topic: "payroll"}}},
+	} {
+		for topic, want := range map[string]bool{"payroll": true, "orders": false} {
+			if namesTopic(control, func(name string) bool { return name == topic }) != want {
+				t.Errorf("%+v names %s: %v", control, topic, !want)
+			}
+		}
+	}
+}

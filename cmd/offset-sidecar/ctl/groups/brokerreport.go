@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
@@ -12,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/health"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // brokerReport builds the result of a subcommand from ordinary Kafka requests. It returns errors.ErrUnsupported if only
@@ -104,7 +106,37 @@ func describeFromBroker(
 	if !r.Known {
 		return nil, unknownGroupError(ctx, client.Kafka, r.Group)
 	}
+	if server.Kind != sidecars.Broker {
+		dropDeniedTopics(ctx, client.Kafka, r)
+	}
 	return r, observe.AddLag(ctx, client.Kafka, c.Stderr, r)
+}
+
+// dropDeniedTopics removes from a report the topics that the login may not describe, as the sidecars do in their own.
+// As in Kafka, DescribeGroups names them in the members' subscriptions and assignments.
+func dropDeniedTopics(ctx context.Context, k *remote.Kafka, r *report.Report) {
+	var named selection
+	for _, m := range r.Members {
+		for _, topic := range m.Topics {
+			named.add(topic, group.AllPartitions)
+		}
+		for _, assigned := range m.Partitions {
+			named.add(assigned.Topic, group.AllPartitions)
+		}
+	}
+	if len(named) == 0 {
+		return
+	}
+
+	// An error recurs when the lag is looked up, and is reported then.
+	topics, _ := k.DescribeTopics(ctx, named.topics())
+	isDenied := func(topic string) bool { return errors.Is(topics[topic].Err, kerr.TopicAuthorizationFailed) }
+	r.Offsets = slices.DeleteFunc(r.Offsets, func(o group.OffsetDescription) bool { return isDenied(o.Topic) })
+	for i := range r.Members {
+		m := &r.Members[i]
+		m.Topics = slices.DeleteFunc(m.Topics, isDenied)
+		m.Partitions = slices.DeleteFunc(m.Partitions, func(t group.TopicPartitions) bool { return isDenied(t.Topic) })
+	}
 }
 
 // unknownCount stands for a number of members or offsets that the list cannot show.

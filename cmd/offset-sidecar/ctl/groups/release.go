@@ -62,7 +62,13 @@ func (q *rangeQuery) findRelease(history *lag.CommitHistory, name string) (*foun
 		return nil, fmt.Errorf("both a revision and a client id are named %q; give --release %s or --release %s", name,
 			phrase.ShellQuote(admin.DescribeRelease(&matches[0])), phrase.ShellQuote(admin.DescribeRelease(&matches[1])))
 	}
-	return &foundRelease{matches[0], history}, nil
+
+	// A --topic that the login may not describe is an error, so the hidden topics are not selected.
+	found := &foundRelease{matches[0], history}
+	if found.CompleteWhereVisible && len(q.topics) > 0 {
+		found.Complete = true
+	}
+	return found, nil
 }
 
 func (q *rangeQuery) unknownReleaseError(history *lag.CommitHistory, name string, names []string) error {
@@ -86,6 +92,8 @@ func (q *rangeQuery) incompleteError(r *foundRelease) error {
 	c := q.invocation
 	text := fmt.Sprintf("the sidecars cannot know all that %s has processed: %s.\n", r, r.Incomplete)
 	switch {
+	case r.CompleteWhereVisible:
+		text += "Use a login that may describe all of the group's topics, or name the others with --topic."
 	case !r.UndoTo.IsZero():
 		text += q.undoByTimeHint(r.history, r.UndoTo)
 	case !r.JoinedEarlier:

@@ -115,6 +115,9 @@ func (c *Client) partitions(ctx context.Context, s *State, selected []group.Targ
 			// A group can outlast one of its topics.
 		case isGone:
 			return nil, fmt.Errorf("--topic: %s does not exist at %s", phrase.Escape(target.Topic), c.Label)
+		case errors.Is(topic.Err, kerr.TopicAuthorizationFailed) && len(selected) == 0:
+			return nil, fmt.Errorf("group %s reads a topic that this login may not describe; grant it Describe on all of "+
+				"the group's topics, or name the others with --topic", phrase.Group(c.Group))
 		case topic.Err != nil:
 			return nil, c.WrapErr("describing topic "+target.Topic, topic.Err)
 		case int(target.Partition) >= len(topic.Partitions):
