@@ -148,6 +148,11 @@ func (m *Machine) pausesAreDue(e *entry) bool {
 		return false
 	}
 
+	// The copy may be all that is left of a later version's pauses, even if this one finds none in it.
+	if local == "" && m.state.HasUnreadableControl(e.id) {
+		return false
+	}
+
 	isUntried := local != copied.sent || (copied.err == nil && !copied.equals(local))
 	if isUntried {
 		return true
@@ -205,7 +210,7 @@ func (m *Machine) readsPauses(e *entry, record importRecord) bool {
 }
 
 // mayLackPauses reports whether this sidecar cluster has not read a group before, or not since a recovery. Once it has,
-// the copy may be older than a resume. record predates the import.
+// the copy may be older than a resume, unless the local pauses are unreadable. record predates the import.
 func (m *Machine) mayLackPauses(id string, record importRecord) bool {
 	if !m.isMirrored(id) || !m.Owner(id).isPlainLocal() {
 		return false
@@ -214,7 +219,14 @@ func (m *Machine) mayLackPauses(id string, record importRecord) bool {
 	wasNeverCreated := record.state != deleting && !m.state.Info(id).Exists
 	hasLocalControl := m.state.Lookup(group.ControlRecord, id) != nil
 	isNew := (record.state == notImported || wasNeverCreated) && !hasLocalControl
-	return isNew || record.isUnreadSince(m.lastRecovery().at)
+	return isNew || record.isUnreadSince(m.lastRecovery().at) || m.state.HasUnreadableControl(id)
+}
+
+// awaitsPauseCopy reports whether only the upstream copy can tell if a group is paused, and has yet to be read. The entry
+// may be nil.
+func (m *Machine) awaitsPauseCopy(e *entry, id string) bool {
+	wasRead := e != nil && e.pauses.wasRead
+	return !wasRead && m.state.HasUnreadableControl(id) && m.isMirrored(id) && !m.cfg.EmbeddedBroker
 }
 
 // importControl restores the pauses and the limit that a group may lack, unless they have been ended since.

@@ -24,7 +24,8 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 	}
 
 	awaitsRead := m.addsTransactionalMember(id, req) && (e == nil || m.now.Sub(e.sync.readAt) >= ImportValidFor)
-	if m.isCurrent(id, record) && !e.isBlocked() && !awaitsRead {
+	mayBePaused := wanted.joins() && m.awaitsPauseCopy(e, id)
+	if m.isCurrent(id, record) && !e.isBlocked() && !awaitsRead && !mayBePaused {
 		return false
 	}
 

@@ -59,6 +59,8 @@ type GroupSummary struct {
 	Paused group.PauseEntries `json:"pauses,omitempty"`
 	// Its rate limit, with its user and reason.
 	Limit *group.Limit `json:"limit,omitempty"`
+	// Set if a later version has stored its pauses, seeks and limit, so that some of them may not be in force.
+	UnreadableControl bool `json:"unreadable_control,omitempty"`
 
 	pauses     group.Pauses
 	isReleased bool
@@ -139,6 +141,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 			entry.pauses = overview.Pauses
 			entry.Paused = overview.PauseEntries
 			entry.Limit = overview.Limit
+			entry.UnreadableControl = s.HasUnreadableControl(id)
 		}
 		if exists {
 			entry.LastRebalance = lastRebalanceAt(s, &sum, rebalances.byGroup[id], all.ActiveSince)

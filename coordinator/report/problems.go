@@ -47,6 +47,7 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	r.checkAdoption(&p)
 	impaired = len(p) > 0
 	// The group is consuming, but needs attention.
+	r.checkUnreadableControl(&p)
 	r.checkLimit(&p)
 	r.checkBacklog(&p)
 	r.checkUnadopted(&p)

@@ -18,7 +18,8 @@ func checkFlag(whose string) []cli.Flag {
 			names = append(names, status.String())
 		}
 	}
-	return remote.CheckFlag(whose + " status is one of " + strings.Join(names, ", "))
+	return remote.CheckFlag(whose + " status is one of " + strings.Join(names, ", ") +
+		", or a later version has stored pauses that this one cannot read")
 }
 
 // assessList finds the groups of a list that are in trouble. hasAll means that none has failed to be read.
@@ -27,6 +28,9 @@ func assessList(all *report.List, hasAll bool) remote.Assessment {
 	var troubles []string
 	isComplete := hasAll && all.More == 0
 	for _, g := range all.Groups {
+		if g.UnreadableControl {
+			troubles = append(troubles, describeUnreadableControl(g.Group))
+		}
 		switch status := health.StatusOf(g.Status); {
 		case status.IsTrouble():
 			troubles = append(troubles, describeTrouble(g.Group, status))
@@ -48,9 +52,16 @@ func assessGroup(r *report.Report) remote.Assessment {
 	case r.StatusOutdated:
 		troubles = []string{r.Verdict}
 	}
+	if r.UnreadableControl {
+		troubles = append(troubles, describeUnreadableControl(r.Group))
+	}
 	return remote.Assess(troubles, status != health.StatusUnknown)
 }
 
 func describeTrouble(id string, status health.Status) string {
 	return "group " + phrase.Group(id) + " " + health.Statuses[status].Singular
+}
+
+func describeUnreadableControl(id string) string {
+	return "group " + phrase.Group(id) + " has pauses, seeks or a rate limit that only a later version can read"
 }
