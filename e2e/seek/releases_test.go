@@ -7,12 +7,14 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -62,7 +64,7 @@ func TestCanaryOfAnotherLibraryIsRepaired(t *testing.T) {
 			releases := releasesOf(t, s.Addr(), g.Name)
 			bad, first := releases[0], releases[1]
 			paste(t, first.Undo)
-			paste(t, first.Range)
+			history{T: t, name: g.Name}.expect(s.Addr(), "range --wait 0s --release "+first.Name, "exit status 3", "still running")
 			paste(t, bad.Range)
 
 			began := time.Now()
@@ -91,6 +93,66 @@ func TestCanaryOfAnotherLibraryIsRepaired(t *testing.T) {
 			g.Finish(t, stable)
 		})
 	}
+}
+
+// As after 'kubectl delete', the canary keeps working for a while.
+func TestRepairWaitsForAStoppingCanary(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedLiveKafka(t)
+	s := rig.StartSidecar(t, k)
+	g := rig.NewLiveGroup(t, k, s.Addr(), "stopping-canary")
+	stable := g.Start(t, rig.AllWorkers()["java-eager-auto"])[0]
+	canary := g.Start(t, rig.AllWorkers()["librdkafka-eager-auto"])[0]
+	g.Refused(t, "still running", "undo", "--release", "rdkafka", "--live", "--wait", "1s")
+
+	binary, err := lab.Binary()
+	rig.Check(t, err)
+	save := rig.StartBackground(t, "range", exec.Command(binary, "groups", "range", g.Name, "--release", "rdkafka", "--bootstrap", s.Addr()))
+	_, err = save.WaitLine(0, func(line string) bool { return strings.Contains(line, "waiting up to") })
+	rig.Check(t, err)
+
+	early := releasesOf(t, s.Addr(), g.Name)[0].Records
+	wait.For(t, "more commits of the canary", func() bool { return releasesOf(t, s.Addr(), g.Name)[0].Records > early })
+	rig.Check(t, canary.Signal(syscall.SIGTERM))
+
+	out := rig.CheckSucceeds(t, save)
+	final := releasesOf(t, s.Addr(), g.Name)[0].Records
+	rig.CheckContains(t, out, "The file has "+phrase.Quantity(int(final), "record"), "at the same time")
+	g.Finish(t, stable)
+}
+
+// The sidecar loses its disk between two runs of app-v2, and app-v1 returns first.
+func TestReleaseThatReturnsToNewSidecarsIsNotPassedOffAsExact(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedLiveKafka(t)
+	h := history{t, k, rig.NewAdmin(t, k.Addrs()), rig.CreateTopic(t, k, "release-returns", 1)}
+
+	end := 0
+	run := func(s *lab.Sidecar, releases ...string) {
+		for _, release := range releases {
+			rig.Produce(t, k.Addrs(), h.name, end, end+10)
+			end += 10
+			member := rig.NewClient(t, s.Addr(), kgo.ClientID(release), kgo.ConsumerGroup(h.name), kgo.ConsumeTopics(h.name))
+			ctx := rig.Context(t)
+			for read := 0; read < 10 && ctx.Err() == nil; {
+				read += member.PollFetches(ctx).NumRecords()
+			}
+			rig.Check(t, member.CommitUncommittedOffsets(ctx))
+			member.Close()
+		}
+	}
+	s := rig.StartSidecar(t, k)
+	run(s, "app-v1", "app-v2", "app-v3")
+	if out := h.expect(s.Addr(), "range --release app-v2 --release app-v3", "The file has 20 records"); strings.Contains(out, "exit status") {
+		t.Errorf("the sidecar has seen both releases from their start: %s", out)
+	}
+	rig.TerminateCleanly(t, s)
+
+	s = rig.StartSidecar(t, k)
+	run(s, "app-v1", "app-v2")
+	h.expect(s.Addr(), "range --release app-v2", "exit status 3", "The file has 10 records", "releases only since")
+	h.expect(s.Addr(), "undo --release app-v2 --execute", "exit status 3", "releases only since")
+	rig.WaitOffset(t, h.admin, h.name, h.name, 40)
 }
 
 func TestReleaseThatRanUnderTheLastVersionIsNotExact(t *testing.T) {
