@@ -128,7 +128,11 @@ func DescribeEvent(e *group.Event) string {
 			from = fmt.Sprintf(" from %d", m.From)
 			undo = "; to revert it, undo --to " + phrase.TimeArg(lag.BeforeSeek(e).Local())
 		}
-		parts = append(parts, fmt.Sprintf("%s%s to %d", phrase.Partition(m.Topic, m.Partition), from, m.To))
+		to := fmt.Sprint(m.To)
+		if e.Action == group.DiscardAction {
+			to = "no offset"
+		}
+		parts = append(parts, fmt.Sprintf("%s%s to %s", phrase.Partition(m.Topic, m.Partition), from, to))
 	}
 	text := cmp.Or(phrase.ShortList(parts, ", "), "no offset was written") + undo
 	if len(e.Except) > 0 {

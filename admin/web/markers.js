@@ -6,7 +6,8 @@ import { authorText, exceptText, limitText, scopeText, shortList, targetName, un
 
 const scanDelay = 15e3 // ms within which a lost member is usually noticed
 
-const moveText = m => `${targetName(m)}${m.from < 0 ? '' : ' from ' + number(m.from)} to ${number(m.to)}`
+const moveText = m =>
+  `${targetName(m)}${m.from < 0 ? '' : ' from ' + number(m.from)} to ${m.to === -1 ? 'no offset' : number(m.to)}`
 
 export function eventText(e) {
   if (e.action === 'throttle') return limitText(e)

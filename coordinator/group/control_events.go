@@ -19,7 +19,7 @@ const (
 	OverwriteShownFor = 24 * time.Hour
 )
 
-// Event is a command that was executed, the end of a timed pause or a limit, or an overwrite.
+// Event is a command that was executed, the end of a timed pause or a limit, an overwrite or a discard.
 type Event struct {
 	Author
 	ID      string    `json:"id"`                // the id of the command or change
@@ -27,7 +27,7 @@ type Event struct {
 	At      time.Time `json:"at"`                // when
 	Until   time.Time `json:"until,omitzero"`    // when a pause or limit ends by itself
 	Targets []Target  `json:"targets,omitempty"` // what it applies to, unless it has Moves
-	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek or an overwrite has written
+	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek, an overwrite or a discard has changed
 
 	PauseID string       `json:"pause_id,omitempty"` // the id of the pause that it has made
 	Except  []Target     `json:"except,omitempty"`   // the parts of the targets that this pause leaves out
@@ -43,19 +43,19 @@ type Event struct {
 	MaybeOwn bool `json:"maybe_own,omitempty"`
 }
 
-// Move is the change that a seek or an overwrite has made in one partition.
+// Move is the change that a seek, an overwrite or a discard has made in one partition.
 type Move struct {
 	Topic     string `json:"topic"`
 	TopicID   []byte `json:"topic_id,omitempty"`
 	Partition int32  `json:"partition"`
 	From      int64  `json:"from"`       // the old offset; -1 if there was none
-	To        int64  `json:"to"`         // the new offset
+	To        int64  `json:"to"`         // the new offset; -1 after a discard
 	Written   int64  `json:"written_ms"` // when it was written, in Unix milliseconds
 }
 
 func (m *Move) partition() Partition { return Partition{m.Topic, m.Partition} }
 
-// NewMove returns the move from an upstream offset to another offset.
+// NewMove returns the move from one offset to another.
 func NewMove(from Offset, to int64, now time.Time) Move {
 	m := Move{Topic: from.Topic, Partition: from.Index, From: from.Offset, To: to, Written: now.UnixMilli()}
 	if from.TopicID != [16]byte{} {
@@ -68,9 +68,7 @@ func NewMove(from Offset, to int64, now time.Time) Move {
 // group's last event has recently recorded the same.
 func (e Editor) Overwrite(id string, moves []Move) bool {
 	s := e.s
-	for len(encodeJSON(moves)) > maxOverwriteBytes {
-		moves = moves[:len(moves)*9/10]
-	}
+	moves = movesThatFit(moves)
 
 	events := DecodeEvents(s.Lookup(EventsRecord, id))
 	if len(events) > 0 {
@@ -81,14 +79,26 @@ func (e Editor) Overwrite(id string, moves []Move) bool {
 		}
 	}
 
-	event := Event{
-		ID:     fmt.Sprint(OverwriteAction, "-", s.now.UnixMilli()),
-		Action: OverwriteAction,
-		At:     s.now.Truncate(time.Millisecond),
-		Moves:  moves,
-	}
-	s.putEvents(id, append(events, event))
+	s.putEvents(id, append(events, s.ownEvent(OverwriteAction, moves)))
 	return true
+}
+
+// Discard records that local offsets are deleted because the upstream ones are gone, as many as fit into a record.
+func (e Editor) Discard(id string, moves []Move) {
+	events := DecodeEvents(e.s.Lookup(EventsRecord, id))
+	e.s.putEvents(id, append(events, e.s.ownEvent(DiscardAction, movesThatFit(moves))))
+}
+
+func movesThatFit(moves []Move) []Move {
+	for len(encodeJSON(moves)) > maxOverwriteBytes {
+		moves = moves[:len(moves)*9/10]
+	}
+	return moves
+}
+
+// ownEvent returns the event for offsets that the sidecars change without a command.
+func (s *State) ownEvent(action Action, moves []Move) Event {
+	return Event{ID: fmt.Sprint(action, "-", s.now.UnixMilli()), Action: action, At: s.now.Truncate(time.Millisecond), Moves: moves}
 }
 
 // hasOverwritten reports whether e is an overwrite of all the offsets that the moves start from.

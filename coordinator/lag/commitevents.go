@@ -64,7 +64,7 @@ func (c *Change) isPartOf(e group.Event) bool {
 		return false
 	}
 	if c.Offset < 0 {
-		return e.Action == group.DeleteAction || e.Action == group.AdoptAction
+		return e.Action == group.DeleteAction || e.Action == group.AdoptAction || e.Action == group.DiscardAction
 	}
 
 	isMove := func(m group.Move) bool { return m.Topic == c.Topic && m.Partition == c.Partition && m.To == c.Offset }

@@ -18,8 +18,8 @@
 //	                                  starts.go, limits.go, released.go
 //	2  read before serving            route_import.go, imports.go, pending.go, denial.go, refusal.go, obstacle.go
 //	3  claim, write and remember      claim.go, sync.go, write.go, deletion.go, rewinds.go, pauses.go, idle.go, shutdown.go
-//	4  compare with the base          merge_rules.go, merge.go, merge_lower.go, comparison.go, memberless.go,
-//	                                  liveness.go
+//	4  compare with the base          merge_rules.go, merge.go, merge_lower.go, merge_discard.go, comparison.go,
+//	                                  memberless.go, liveness.go
 //	5  transactions stay upstream     transactions.go
 //
 // recovery.go and leaderless.go have what matters when a sidecar cluster is lost.

@@ -7,7 +7,7 @@ import (
 )
 
 // The members of a stale group may have died long ago, together with their sidecar. A merge that depends on whether they
-// are alive (assumesReplay) waits until one of them sends a request, or all have had time to.
+// are alive (outcomeOf) waits until one of them sends a request, or all have had time to.
 
 // membersReturnWithin is that time. It is librdkafka's reconnect.backoff.max.ms, the longest among the usual clients.
 const membersReturnWithin = 10 * time.Second

@@ -27,7 +27,7 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 		mg.compare()
 	}
 	lacksLogStarts := errors.Is(mg.err, errNoLogStart) && !a.WithLogStarts
-	e.sync.awaitsMembers = mg.restartsStopped && m.membersMayReturn(e)
+	e.sync.awaitsMembers = mg.discardsCommits && m.membersMayReturn(e)
 	if lacksLogStarts || e.sync.awaitsMembers {
 		// Kafka has responded, so no request may go ahead as it does in an outage.
 		m.succeed(e)
@@ -132,7 +132,7 @@ type merge struct {
 	rejoin      bool         // the members' positions may be outdated
 	err         error        // why the group must be read again
 
-	restartsStopped bool // a partition restarts only because no consumer is alive
+	discardsCommits bool // some of the deletions are commits, which go only because no consumer is alive
 
 	unchecked offsetTable       // from earlier merges and this one
 	checked   []group.Partition // those of them that this merge settles
@@ -259,11 +259,12 @@ func (mg *merge) comparePartition(upstream group.Offset) {
 		mg.keepLower(facts, upstream)
 	case outcome == restarts:
 		mg.restart(facts, upstream.Partition)
+	case outcome == discards:
+		mg.discard(upstream.Partition)
 	case upstream.Offset != none:
 		mg.takeUpstream(facts, upstream)
 	case facts.local != none:
-		mg.deletions = append(mg.deletions, upstream.Partition)
-		delete(mg.unchecked, upstream.Partition)
+		mg.deleteLocal(upstream.Partition)
 	}
 }
 
@@ -438,6 +439,7 @@ func (mg *merge) apply(ed group.Editor, cluster string) {
 		m.removeMembers(ed, id, "its upstream offsets may have changed while it was not claimed")
 	}
 	mg.saveOverwritten(ed)
+	mg.saveDiscarded(ed)
 	mg.logDropped()
 	ed.StampCluster(id, string(mg.record.cluster), cluster)
 	ed.Put(group.RewindsRecord, id, mg.unchecked.encode())

@@ -68,12 +68,8 @@ func (mg *merge) keepLower(facts partitionFacts, upstream group.Offset) {
 	}
 }
 
-// restart has a partition read from its first record, because its local offset may predate a deletion in Kafka.
+// restart has a partition read from its first record, because its local offset may belong to an earlier topic.
 func (mg *merge) restart(facts partitionFacts, p group.Partition) {
-	if !facts.mayBeRecreated {
-		mg.restartsStopped = true
-	}
-
 	start, hasLeader := mg.logStart(p)
 	if !hasLeader {
 		mg.checkLater(p, start)

@@ -59,6 +59,7 @@ const (
 	rewinds       mergeOutcome = "assumes a lost rewind"
 	keepsLower    mergeOutcome = "keeps the lower offset"
 	restarts      mergeOutcome = "starts from the first record"
+	discards      mergeOutcome = "discards the local commit"
 )
 
 // outcomeOf applies all the rules to one partition.
@@ -66,8 +67,13 @@ func outcomeOf(f partitionFacts) mergeOutcome {
 	switch {
 	case wasNeverCompared(f):
 		return keepsLower
-	case !upstreamWins(f) && assumesReplay(f):
+	case !upstreamWins(f) && hasVanished(f) && f.mayBeRecreated:
+		// The commit may be for an earlier topic, or for this one. Only the first record is safe in both cases.
 		return restarts
+	case !upstreamWins(f) && hasVanished(f) && f.group.hasStopped:
+		// On Kafka alone, the deletion or expiry would have removed this commit too. A running group keeps its commits,
+		// because Kafka also loses offsets.
+		return discards
 	case !upstreamWins(f):
 		return keepsLocal
 	case assumesRewind(f):
@@ -89,12 +95,10 @@ func wasNeverCompared(f partitionFacts) bool {
 	return f.upstream < f.local || (f.group.wasPrivate && f.local < f.upstream)
 }
 
-// assumesReplay reports whether a local commit may predate a deletion in Kafka, which no longer has the offset that it
-// had. The topic may have been recreated, or an operator may have deleted a stopped group to have it read everything
-// again. A running group is not rewound for that, because Kafka also loses and expires offsets.
-func assumesReplay(f partitionFacts) bool {
-	hasVanished := f.upstream == none && f.base.Stored != none && f.base.Sent != none
-	return f.origin == fromCommit && f.local != none && hasVanished && (f.mayBeRecreated || f.group.hasStopped)
+// hasVanished reports whether a local commit may predate a deletion in Kafka, which no longer has the offset that it had.
+func hasVanished(f partitionFacts) bool {
+	isGoneUpstream := f.upstream == none && f.base.Stored != none && f.base.Sent != none
+	return f.origin == fromCommit && f.local != none && isGoneUpstream
 }
 
 // upstreamWins reports whether the local offset is replaced by a copy of the upstream one, or deleted like it.

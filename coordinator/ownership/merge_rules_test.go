@@ -134,7 +134,17 @@ var protectionStories = []mergeStory{
 	{
 		story: "the group was deleted in Kafka after its sidecar and its consumers were killed",
 		facts: partitionFacts{base: baseAt40, local: 50, upstream: none, group: groupFacts{hasStopped: true}},
+		want:  discards,
+	},
+	{
+		story: "likewise, but without a topic id the topic may have been recreated instead",
+		facts: partitionFacts{base: baseAt40, local: 50, upstream: none, mayBeRecreated: true, group: groupFacts{hasStopped: true}},
 		want:  restarts,
+	},
+	{
+		story: "a stopped group's first commit has never reached Kafka",
+		facts: partitionFacts{base: noBase, local: 50, upstream: none, group: groupFacts{hasStopped: true}},
+		want:  keepsLocal,
 	},
 	{
 		story: "the first commit in a recreated topic happens to equal the last one in the old topic",

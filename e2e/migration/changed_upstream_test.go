@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -36,12 +37,12 @@ func firstOffsetRead(t *testing.T, k *lab.Kafka, addr, name string) (first int) 
 	return first
 }
 
-// The sidecar is killed with a commit that Kafka lacks, and the brokers' team deletes the group for a replay.
-func TestGroupThatWasDeletedInKafkaIsReplayed(t *testing.T) {
+// The sidecar is killed with a commit that Kafka lacks, and the brokers' team deletes the group.
+func TestGroupThatWasDeletedInKafkaHasNoOffsetUntilAnUndo(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
 	s, upstream := rig.StartSidecar(t, k, "--mirror-every", "1h"), rig.NewAdmin(t, k.Addrs())
-	name := rig.CreateTopic(t, k, "deleted-for-replay", 1)
+	name := rig.CreateTopic(t, k, "deleted-in-kafka", 1)
 	rig.Produce(t, k.Addrs(), name, 0, 40)
 	rig.SeedOffset(t, upstream, name, 10, name)
 
@@ -58,9 +59,20 @@ func TestGroupThatWasDeletedInKafkaIsReplayed(t *testing.T) {
 		deleted, err := upstream.DeleteGroup(rig.Context(t), name)
 		return cmp.Or(err, deleted.Err)
 	})
+	rig.Produce(t, k.Addrs(), name, 80, 100)
 	rig.Check(t, s.Up())
-	if first := firstOffsetRead(t, k, s.Addr(), name); first != 0 {
-		t.Errorf("the consumer starts at %d, want 0", first)
+	if first := firstOffsetRead(t, k, s.Addr(), name); first < 100 {
+		t.Errorf("the consumer starts at %d, want the end of the log", first)
+	}
+
+	events, err := rig.TryCLI(t, "groups", "history", name, "--events", "--bootstrap", s.Addr())
+	undo := regexp.MustCompile(`discard .* from 80 to no offset.* undo --to (\S+)`).FindStringSubmatch(events)
+	if err != nil || undo == nil {
+		t.Fatalf("the events lack the discarded commit (%v):\n%s", err, events)
+	}
+	rig.RunCLI(t, []string{"groups", "undo", name, "--to", undo[1], "--execute", "--wait", "1m", "--bootstrap", s.Addr()})
+	if first := firstOffsetRead(t, k, s.Addr(), name); first != 80 {
+		t.Errorf("after the undo, the consumer starts at %d, want 80", first)
 	}
 }
 
