@@ -77,7 +77,8 @@ func TestReplayKeepsItsProgress(t *testing.T) {
 // writeTransactions adds some to partition 0, of which the second is aborted. It returns the offset of the first marker,
 // and those of the committed records after it.
 func writeTransactions(t *testing.T, k *lab.Kafka, topic string) (marker int64, committed []int64) {
-	producer := rig.NewClient(t, k.Addrs(), kgo.TransactionalID(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	producer := rig.NewClient(t, k.Addrs(), kgo.TransactionalID(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchCompression(kgo.GzipCompression())) // kafkajs has no other codec
 	for i := range 6 {
 		rig.Check(t, producer.BeginTransaction())
 		var records []*kgo.Record
