@@ -24,7 +24,7 @@ func TestStoriesAtTheGates(t *testing.T) {
 		play    func(ann *operator)
 	}{
 		"old work from before a rebalance is below the old offset": {"Pekko", long, 300 * time.Millisecond, func(ann *operator) {
-			time.Sleep(10 * time.Second)
+			time.Sleep(11 * time.Second)
 			ann.app.replicas[0].current.Load().hang(time.Minute)
 			other := takeOver(ann)
 			ann.app.isHurrying.Store(true)
