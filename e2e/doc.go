@@ -87,7 +87,9 @@
 // 300 ms after each batch of up to 50 records; the Python drivers also have record. A record with the value crash, hang,
 // retry, close or unsubscribe makes it do that, slow takes a second, outage a minute and instant no time,
 // if the driver supports it. librdkafka reads
-// E2E_MAX_POLL_MS. The kafka-go driver has only this subcommand.
+// E2E_MAX_POLL_MS. The kafka-go driver has only this subcommand. With E2E_RESET=latest, Java, librdkafka, sarama and
+// kafka-go start at the end of a partition without an offset. With the COMMITS polled, Java commits only the partitions
+// of each batch.
 //
 // "serve BOOTSTRAP TOPIC GROUP MODE" is an application on a framework, with that framework's default settings. It prints
 // "read MICROS P OFFSET" for each record, and takes 50 ms for one with the value backlog. Java and librdkafka

@@ -158,7 +158,25 @@ func TestMigrationsSkipNoFirstRecord(t *testing.T) {
 	})
 }
 
-// The consumer could have auto.offset.reset=earliest, and not have begun the partition.
+func TestOldRecordInQuietPartitionDoesNotHoldUpTheAdoption(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedKafka(t, lab.Newest)
+	s := rig.StartSidecar(t, k)
+	name := rig.CreateTopic(t, k, "old-record", 2)
+	producer := newProducer(t, k, name)
+	produceTo(t, producer, 1)
+	c := relayThrough(t, k, s, name)
+	c.waitUntilReading(t, producer)
+
+	rig.WaitOwner(t, s, name, "here", "")
+	offsets, err := rig.NewAdmin(t, s.Addr()).FetchOffsets(rig.Context(t), name)
+	rig.Check(t, err)
+	if o, _ := offsets.Lookup(name, 1); o.At != 1 {
+		t.Errorf("the quiet partition has the offset %d, want 1, where its consumer began", o.At)
+	}
+}
+
+// The consumer never fetches from partition 1, so it could have auto.offset.reset=earliest, and a backlog there.
 func TestAutomaticAdoptionWaitsForAnOffsetInAPartitionWithRecords(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
@@ -166,7 +184,10 @@ func TestAutomaticAdoptionWaitsForAnOffsetInAPartitionWithRecords(t *testing.T) 
 	name := rig.CreateTopic(t, k, "unstarted", 2)
 	producer := newProducer(t, k, name)
 	produceTo(t, producer, 1)
-	c := relayThrough(t, k, s, name)
+	pauseFetching := func(_ context.Context, client *kgo.Client, _ map[string][]int32) {
+		client.PauseFetchPartitions(map[string][]int32{name: {1}})
+	}
+	c := relayThrough(t, k, s, name, kgo.OnPartitionsAssigned(pauseFetching))
 	c.waitUntilReading(t, producer)
 
 	rig.WaitExplained(t, s, name, "do not adopt the group while it has no offset in unstarted-1", "--execute unstarted")

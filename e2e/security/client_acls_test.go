@@ -386,7 +386,12 @@ func (l *aclLab) testCommands(t *testing.T) {
 	fails(as("nobody", "groups pause --execute app.live"), `on GROUP "app.live"`)
 	fails(as("viewer", "groups pause --execute app.live"), `READ on GROUP "app.live"`)
 	fails(as("viewer", "groups resume --execute app.live"), `READ on GROUP "app.live"`)
-	rig.RunCLI(t, as("reader", "groups pause --topic open app.live"))
+	// The empty topic "visible" gets an offset only from a login that may read it.
+	for user, want := range map[string]string{
+		"root": "visible-0 at 0", "reader": `READ on TOPIC "visible"`, "owner": "no offset in 1 partition of hidden topics",
+	} {
+		rig.RunCLI(t, as(user, "groups pause --topic open app.live"), want)
+	}
 	fails(as("reader", "groups seek --live --topic visible --to 0 --execute app.live"), `READ on TOPIC "visible"`)
 	rig.RunCLI(t, as("reader", "groups seek --live --topic open --to 3 app.live"))
 	rig.RunCLI(t, as("reader", "handover --execute "+group))

@@ -48,10 +48,14 @@ func (g *quietGroup) startConsumer() {
 	g.consumer = rig.StartBackground(g.T, "kcat", kcat)
 }
 
+func (g *quietGroup) newRecord(partition int32) *kgo.Record {
+	return &kgo.Record{Topic: g.name, Partition: partition, Value: []byte("record")}
+}
+
 func (g *quietGroup) produce(partition int32, count int) {
 	var records []*kgo.Record
 	for range count {
-		records = append(records, &kgo.Record{Topic: g.name, Partition: partition})
+		records = append(records, g.newRecord(partition))
 	}
 	rig.Check(g.T, g.producer.ProduceSync(rig.Context(g.T), records...).FirstErr())
 }
@@ -118,16 +122,18 @@ func TestPauseSkipsNothingInQuietPartition(t *testing.T) {
 		"long-log": func(t *testing.T, name string) {
 			g := startQuietGroup(t, k, rig.StartSidecar(t, k).Addr(), name, 1001)
 			g.pause("")
-			g.followAdvice(g.runPartly("resume --execute"))
+			g.run("resume --execute")
 			g.expectReadFrom(1001)
 		},
-		"long-log-until": func(t *testing.T, name string) {
+		"unknown-beginning": func(t *testing.T, name string) {
 			s := rig.StartSidecar(t, k)
-			g := startQuietGroup(t, k, s.Addr(), name, 1001)
+			g := startQuietGroup(t, k, s.Addr(), name, 3)
+			s.Kill()
+			rig.Check(t, s.Up())
 			g.pause("--until 15s")
 			rig.WaitExplained(t, s, g.name, "A pause has ended, except in")
 			g.followAdvice(g.runPartly("resume"))
-			g.expectReadFrom(1001)
+			g.expectReadFrom(3)
 		},
 		"never-committed": func(t *testing.T, name string) {
 			s := rig.StartSidecar(t, k)
@@ -165,7 +171,7 @@ func TestPauseSkipsNothingInQuietPartition(t *testing.T) {
 			g.startConsumer()
 			rig.WaitExplained(t, s, g.name, "paused")
 			g.run("resume --execute")
-			g.expectReadFrom(0)
+			g.expectReadFrom(3)
 		},
 		"new-start-rule": func(t *testing.T, name string) {
 			s := rig.StartSidecar(t, k)

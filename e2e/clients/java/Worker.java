@@ -29,6 +29,7 @@ public class Worker {
     Properties p = config(bootstrap, group, mode);
     p.put("enable.auto.commit", auto);
     p.put("isolation.level", System.getenv().getOrDefault("E2E_ISOLATION", "read_uncommitted"));
+    p.put("auto.offset.reset", System.getenv().getOrDefault("E2E_RESET", "earliest"));
     KafkaConsumer<String, String> consumer = new KafkaConsumer<>(p);
     if (mode.equals("assign")) consumer.assign(List.of(new TopicPartition(topic, 0)));
     else consumer.subscribe(List.of(topic));
@@ -44,7 +45,8 @@ public class Worker {
       if (auto || records.isEmpty()) continue;
       Thread.sleep(300);
       try {
-        consumer.commitSync();
+        if (args[5].equals("polled")) consumer.commitSync(records.nextOffsets());
+        else consumer.commitSync();
       } catch (RebalanceInProgressException | CommitFailedException e) {
         System.out.println("refused " + e);
       }

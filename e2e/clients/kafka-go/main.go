@@ -22,6 +22,9 @@ func main() {
 	if auto {
 		config.CommitInterval = time.Second
 	}
+	if os.Getenv("E2E_RESET") == "latest" {
+		config.StartOffset = kafka.LastOffset
+	}
 	reader := kafka.NewReader(config)
 	for {
 		batch := fetch(reader)

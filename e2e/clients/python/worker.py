@@ -34,6 +34,7 @@ def librdkafka(bootstrap, topic, group, mode, auto):
         config["max.poll.interval.ms"] = int(os.environ["E2E_MAX_POLL_MS"])
         if not mode.startswith("kip848"):
             config["session.timeout.ms"] = config["max.poll.interval.ms"]
+    config["auto.offset.reset"] = os.environ.get("E2E_RESET", "earliest")
     consumer = Consumer({**config, "enable.auto.commit": auto})
     consumer.subscribe([topic])
     while True:

@@ -12,6 +12,9 @@ import (
 
 func work(config *sarama.Config, bootstrap []string, topic, group, mode string, auto bool) error {
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	if os.Getenv("E2E_RESET") == "latest" {
+		config.Consumer.Offsets.Initial = sarama.OffsetNewest
+	}
 	config.Consumer.Offsets.AutoCommit.Enable = auto
 	if mode == "cooperative" {
 		config.Consumer.Group.Rebalance.GroupStrategies = []sarama.BalanceStrategy{
