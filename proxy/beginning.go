@@ -16,6 +16,9 @@ import (
 const (
 	// beginningWindow is for how long a client's requests are evidence, once it has been told of no offset.
 	beginningWindow = time.Minute
+	// settleTime ends that window early, once a beginning has been known for so long. A consumer asks and fetches soon after
+	// it has been told, so later requests are those of a reconnection, a lag report or another consumer.
+	settleTime = 3 * time.Second
 	// maxEvidence limits the connections, and the listed offsets, that are kept for one partition.
 	maxEvidence = 16
 )
@@ -31,8 +34,9 @@ type beginning struct {
 	// earlier is the beginning of an earlier member with this client id, which may still be reading.
 	earlier core.Beginning
 	// evidence is nil once the window has closed. result then has its judgment.
-	evidence *evidence
-	result   core.Beginning
+	evidence  *evidence
+	result    core.Beginning
+	changedAt time.Time // of the evidence
 }
 
 // evidence is what a client has asked about one partition. Consumers may share a client id, but not a connection.
@@ -49,9 +53,7 @@ type listedOffset struct {
 }
 
 func (e *evidence) noteListed(listed listedOffset) {
-	switch {
-	case slices.Contains(e.listed, listed):
-	case len(e.listed) < maxEvidence:
+	if len(e.listed) < maxEvidence && !slices.Contains(e.listed, listed) {
 		e.listed = append(e.listed, listed)
 	}
 }
@@ -62,7 +64,8 @@ func (e *evidence) noteFetch(c *conn, offset int64) (isFirst bool) {
 		return false
 	}
 	if len(e.firstFetches) == maxEvidence {
-		e.isTooMuch = true
+		// A client that keeps reconnecting at the same offset shows nothing new.
+		e.isTooMuch = e.isTooMuch || !slices.Contains(slices.Collect(maps.Values(e.firstFetches)), offset)
 		return false
 	}
 	e.firstFetches[c] = offset
@@ -112,6 +115,13 @@ func (b *beginning) value() core.Beginning {
 		return found.Lower(b.earlier)
 	}
 	return found
+}
+
+// settle closes the window if the beginning has been known for settleTime.
+func (b *beginning) settle(now time.Time) {
+	if b.evidence != nil && now.Sub(b.changedAt) >= settleTime && b.evidence.judge().IsKnown() {
+		b.closeWindow()
+	}
 }
 
 // closeWindow makes the judgment final.

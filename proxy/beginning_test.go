@@ -37,6 +37,22 @@ func TestBeginningNeedsAListedOffsetAndAFirstFetch(t *testing.T) {
 	}
 }
 
+func TestBeginningOutlastsManyReconnections(t *testing.T) {
+	e := evidence{firstFetches: map[*conn]int64{}}
+	for range 3 * maxEvidence {
+		c := new(conn)
+		e.noteListed(listedOffset{core.Beginning{Offset: 2, FromStart: true}, c})
+		e.noteListed(listedOffset{core.Beginning{Offset: 9}, c})
+		e.noteFetch(c, 9)
+	}
+	if got := e.judge(); got.Offset != 9 {
+		t.Errorf("the beginning is %+v, want 9", got)
+	}
+	if e.noteFetch(new(conn), 2); e.judge().IsKnown() {
+		t.Errorf("the beginning is %+v, although a Fetch elsewhere did not fit into the evidence", e.judge())
+	}
+}
+
 // trackedClient is a member whose topic t has the id 1, and is told of no offset in t-0.
 type trackedClient struct {
 	beginningTracker
@@ -56,12 +72,14 @@ func (c *trackedClient) lookUpTopic() {
 	c.noteTopics(clientKey{}, c.opened, map[string][16]byte{"t": {1}})
 }
 
-func (c *trackedClient) begin(offset int64) {
+func (c *trackedClient) begin(offset int64) { c.beginAt(offset, time.Now()) }
+
+func (c *trackedClient) beginAt(offset int64, now time.Time) {
 	c.with(clientKey{}, func(b *beginner) {
-		b.noteListed(trackedPartition.Partition, listedOffset{core.Beginning{Offset: offset}, c.conn})
+		b.noteListed(trackedPartition.Partition, listedOffset{core.Beginning{Offset: offset}, c.conn}, now)
 		fetch := connPartition{c.conn, fetchedPartition{topicID: [16]byte{1}}}
 		b.keepEarlyFetch(fetch, offset)
-		b.noteFetch(fetch, offset)
+		b.noteFetch(fetch, offset, now)
 	})
 }
 
@@ -93,23 +111,41 @@ func TestNewMemberWithTheSameClientIDOnlyLowersABeginning(t *testing.T) {
 	}
 }
 
-func TestRequestsAreDecodedOnlyUntilACommitOrTheEndOfTheWindow(t *testing.T) {
-	for _, commits := range []bool{false, true} {
+// kafka-go asks for both ends of the log whenever it reconnects, and then fetches from where it was.
+func TestLaterConnectionDoesNotUnsettleABeginning(t *testing.T) {
+	for delay, want := range map[time.Duration]int64{0: -1, settleTime: 7} {
 		var c trackedClient
 		c.join()
 		c.lookUpTopic()
-		c.begin(7)
+		now := time.Now()
+		c.beginAt(7, now)
+		c.conn = new(conn)
+		c.beginAt(8, now.Add(delay))
+		c.expect(t, want)
+	}
+}
 
-		closesAt, wantKept := time.Now().Add(beginningWindow), 1
-		if commits {
+func TestRequestsAreDecodedOnlyUntilABeginningIsSettled(t *testing.T) {
+	for _, test := range []struct {
+		begins, commits bool
+		closesAfter     time.Duration
+		wantKept        int
+	}{{false, false, beginningWindow, 1}, {true, false, settleTime, 1}, {true, true, 0, 0}} {
+		var c trackedClient
+		c.join()
+		c.lookUpTopic()
+		if test.begins {
+			c.begin(7)
+		}
+		if test.commits {
 			c.with(clientKey{}, func(b *beginner) { b.noteOffset(trackedPartition) })
-			closesAt, wantKept = time.Now(), 0
 		}
-		if c.report(closesAt); c.hasOpenWindow.Load() {
-			t.Errorf("commits=%v: the window is still open", commits)
+
+		if c.report(time.Now().Add(test.closesAfter)); c.hasOpenWindow.Load() {
+			t.Errorf("%+v: the window is still open", test)
 		}
-		if report := c.report(time.Now().Add(time.Hour)); len(report) != wantKept || c.count.Load() != int64(wantKept) {
-			t.Errorf("commits=%v: an hour later, the report is %+v, want %d entries", commits, report, wantKept)
+		if report := c.report(time.Now().Add(time.Hour)); len(report) != test.wantKept || c.count.Load() != int64(test.wantKept) {
+			t.Errorf("%+v: an hour later, the report is %+v", test, report)
 		}
 	}
 }

@@ -169,13 +169,13 @@ func (c *conn) observeBeginning(h wire.RequestHeader, total int) error {
 }
 
 func (c *conn) observeFirstFetches(req *kmsg.FetchRequest) {
-	t := &c.proxy.beginnings
+	t, now := &c.proxy.beginnings, time.Now()
 	t.with(c.registration.key, func(b *beginner) {
 		for _, topic := range req.Topics {
 			for _, p := range topic.Partitions {
 				fetch := connPartition{c, fetchedPartition{topic.Topic, topic.TopicID, p.Partition}}
 				b.keepEarlyFetch(fetch, p.FetchOffset)
-				if b.noteFetch(fetch, p.FetchOffset) {
+				if b.noteFetch(fetch, p.FetchOffset, now) {
 					t.announce()
 				}
 			}
@@ -197,7 +197,7 @@ func (c *conn) observeListOffsets(s *slot, frame []byte) {
 		}
 	}
 
-	t := &c.proxy.beginnings
+	t, now := &c.proxy.beginnings, time.Now()
 	t.with(c.registration.key, func(b *beginner) {
 		for _, topic := range decoded.(*kmsg.ListOffsetsResponse).Topics {
 			for _, p := range topic.Partitions {
@@ -207,7 +207,7 @@ func (c *conn) observeListOffsets(s *slot, frame []byte) {
 				}
 				at := core.Partition{Topic: topic.Topic, Index: p.Partition}
 				listed := listedOffset{core.Beginning{Offset: p.Offset, FromStart: askedForStart[at]}, c}
-				if p.ErrorCode == 0 && p.Offset >= 0 && b.noteListed(at, listed) {
+				if p.ErrorCode == 0 && p.Offset >= 0 && b.noteListed(at, listed, now) {
 					t.announce()
 				}
 			}

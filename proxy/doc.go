@@ -19,7 +19,7 @@
 //     reads.go). After a rewind, their responses end at a gate until they have committed (gate.go). At other times,
 //     Fetch requests are not decoded for that.
 //   - The coordinator is told where members began in partitions without an offset (beginning.go, beginnings.go,
-//     beginningrequests.go). For that, a client's requests are decoded for a minute after it was told of no offset.
+//     beginningrequests.go). For that, a client's requests are decoded for up to a minute after it was told of no offset.
 //   - The Fetch responses of a group with a rate limit are cut and delayed to this sidecar's share of it (limits.go,
 //     shares.go, limitedfetch.go). Without a limit, that costs a Fetch two atomic loads.
 //   - A recovery closes no client connection, and resubmits no request to the new cluster (backend.go).
