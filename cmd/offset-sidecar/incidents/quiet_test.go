@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/backfill/rangefile"
+	"github.com/offset-sidecar/offset-sidecar/internal/memnet"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -27,6 +28,7 @@ const (
 
 const (
 	busyPartition      = 0
+	emptyPartition     = 9 // gets no record during a command
 	maxRepeatedRecords = 1000
 )
 
@@ -43,7 +45,7 @@ type quietStory struct {
 // An operator works on the one busy partition of a group. The others have no offset.
 func TestQuietPartitions(t *testing.T) {
 	forEachSeed(t, tier.Size(2, 24, 300), func(t *testing.T, random *rand.Rand) {
-		playQuietStory(newWorld(t, random, oneOf(random, 1, 1, 1, 3)))
+		playQuietStory(newWorld(t, random, oneOf(random, 1, 1, 1, 1, 1, 3)))
 	})
 }
 
@@ -59,7 +61,7 @@ func playQuietStory(w *world) {
 		app.topic.produce(1, maxRepeatedRecords+1, time.Now())
 		time.Sleep(30 * time.Second)
 	}
-	switch w.random.IntN(6) {
+	switch w.random.IntN(4) {
 	case 0:
 		w.play(event{"a sidecar restarts, while its consumers run on", (*world).restartSidecar})
 		s.mayBeUnknown = true
@@ -69,7 +71,12 @@ func playQuietStory(w *world) {
 	time.Sleep(20 * time.Second)
 	s.checkAtRest()
 
-	for range oneOf(w.random, 0, 1, 1, 1, 2) {
+	// Otherwise a rebalance would take no time, and no record could arrive during it.
+	latency := memnet.Link{Delay: oneOf(w.random, 100*time.Millisecond, 400*time.Millisecond)}
+	for _, pod := range w.Pods {
+		w.Network.SetLink(w.KafkaHost, pod.Host, latency)
+	}
+	for range oneOf(w.random, 0, 1, 1, 1, 1, 2) {
 		s.change(s.drawCommand()...)
 		time.Sleep(20*time.Second + upTo(w.random, 20*time.Second))
 	}
@@ -82,6 +89,7 @@ func drawQuietApplication(w *world) *application {
 		t.traffic = append(t.traffic, oneOf(w.random, traffic{name: "empty"}, traffic{name: "quiet", initial: 1},
 			traffic{name: "quiet", initial: 40}))
 	}
+	t.traffic = append(t.traffic, traffic{name: "empty"})
 
 	// The other kinds commit a position in each partition, or have their own.
 	candidates := slices.DeleteFunc(slices.Clone(kinds), func(k kind) bool {
@@ -91,7 +99,7 @@ func drawQuietApplication(w *world) *application {
 	})
 	app := &application{
 		kind: oneOf(w.random, candidates...), group: "billing", topic: w.startTopic(t, 0), clientID: "app",
-		protocol: oneOf(w.random, eager, eager, cooperative, kip848), startsLatest: w.random.IntN(4) > 0,
+		protocol: oneOf(w.random, eager, eager, eager, cooperative, kip848), startsLatest: w.random.IntN(4) > 0,
 		cost: time.Millisecond,
 	}
 	app.neverCommitsIn = oneOf(w.random, nil, nil, t.all()[1:], t.all()[1:], t.all())
@@ -148,9 +156,10 @@ func (s *quietStory) checkAtRest() {
 type quietLog struct {
 	end       int64
 	beginning int64 // of its present consumer
+	first     int64 // the first beginning of any consumer, which a later reset does not replace
 }
 
-// change runs a command, and ends a pause again. Meanwhile, each quiet partition gets a record.
+// change runs a command, and ends a pause again. Meanwhile, each quiet partition but one gets a record.
 func (s *quietStory) change(args ...string) {
 	stored := s.storedOffsets()
 	hasCommitted := stored[busyPartition] > 0
@@ -159,14 +168,14 @@ func (s *quietStory) change(args ...string) {
 		end := s.app.topic.end(p)
 		s.app.with(p, func(l *partitionLedger) {
 			if _, hasOffset := stored[p]; !hasOffset && len(l.tenures) > 0 {
-				before[p] = quietLog{end, l.tenures[len(l.tenures)-1].start}
+				before[p] = quietLog{end, l.tenures[len(l.tenures)-1].start, l.tenures[0].start}
 			}
 		})
 	}
 
 	var producers sync.WaitGroup
-	for _, p := range s.app.topic.all()[1:] {
-		delay := time.Second + upTo(s.random, 2*heartbeatInterval)
+	for _, p := range s.app.topic.all()[1:emptyPartition] {
+		delay := 2*time.Second + upTo(s.random, 3*heartbeatInterval)
 		producers.Go(func() {
 			time.Sleep(delay)
 			s.app.topic.produce(p, 1, time.Now())
@@ -192,8 +201,8 @@ func (s *quietStory) change(args ...string) {
 			s.checkStart(p, offset, log, hasCommitted)
 		}
 
-		isFarBehind := s.app.startsLatest && log.end-log.beginning > maxRepeatedRecords
-		hasReason := log.end > 0 && (s.mayBeUnknown || s.app.startsLatest && !hasCommitted || isFarBehind)
+		isFarBehind := s.app.startsLatest && log.end-log.first > maxRepeatedRecords
+		hasReason := p != emptyPartition && (s.mayBeUnknown || s.app.startsLatest && !hasCommitted || isFarBehind)
 		if slices.Contains(named, p) && !hasReason {
 			s.w.fail(ruleQuietKnown, "partition %d is named:\n%s", p, r.text)
 		}
@@ -229,7 +238,7 @@ func namedBy(r *result) (partitions []int32) {
 // checkNotSkipped checks the record that has arrived during a command.
 func (s *quietStory) checkNotSkipped(p int32, offset int64, r *result) {
 	s.app.with(p, func(l *partitionLedger) {
-		if !l.wasEverProcessed(offset) && !s.excused[p] {
+		if p != emptyPartition && !l.wasEverProcessed(offset) && !s.excused[p] {
 			s.w.fail(ruleQuietSkip, "record %d of partition %d was never processed:\n%s", offset, p, r.text)
 		}
 	})
