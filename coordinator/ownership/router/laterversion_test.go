@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 var laterControl = []byte("\x00\x63 a format of the future")
@@ -77,12 +78,22 @@ func TestPauseOfALaterVersionOutlastsARollback(t *testing.T) {
 }
 
 func TestJoinAfterARollbackWaitsForTheCopyOfThePause(t *testing.T) {
+	const readTime = 300 * time.Millisecond
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		// A group that has never had a member would be read before its first join anyway.
+		member := &fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(200)}
+		joined := member.send(joinOrders()).(*kmsg.JoinGroupResponse)
+		member.send(&kmsg.SyncGroupRequest{Group: "g", MemberID: joined.MemberID, Generation: joined.Generation})
+		member.send(&kmsg.LeaveGroupRequest{Group: "g", MemberID: joined.MemberID})
+		time.Sleep(time.Minute)
+
 		rollBack(w, func() {
-			w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetFetch": 300 * time.Millisecond} })
+			w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetFetch": readTime} })
 		})
-		if got := w.SubmitAndWait(joinOrders(), 5*time.Second); got == "parked" {
-			t.Error("the join has no response")
+		began := time.Now()
+		got := w.SubmitAndWait(joinOrders(), 5*time.Second)
+		if took := time.Since(began); got == "parked" || took < readTime {
+			t.Errorf("after %v, the join has the result %s, want a response once the copy has been read", took, got)
 		}
 		expectPaused(w, true)
 	})

@@ -22,7 +22,8 @@ import (
 func releaseFlag(usage string) cli.Flag {
 	return &cli.GenericFlag{
 		Name: "release", Value: &subcommand.Values{},
-		Usage: usage + " the release `NAME` from 'groups history --events' has processed; may be repeated",
+		Usage: usage + " the release `NAME` from 'groups history --events' has processed; may be repeated. " +
+			"If it still runs, first wait 2m, or the time in --wait, for it to leave the group",
 	}
 }
 
