@@ -125,6 +125,31 @@ func TestGateGivesWayIfTheTargetHasExpired(t *testing.T) {
 	})
 }
 
+func TestGateGivesWayOnlyIfNoCoordinatorAttendsToIt(t *testing.T) {
+	runGateTest(t, func(g gateTest) {
+		c := g.connect(gatedMember)
+		waitAtGate := func(limit time.Duration) (hasPassed bool) {
+			for began := time.Now(); time.Since(began) < limit; {
+				if _, fetch := g.request(c, 41); len(g.respond(fetch, 41, 0).RecordBatches) > 0 {
+					return true
+				}
+			}
+			return false
+		}
+
+		// The application is still committing old work.
+		for dropped := range int64(3) {
+			g.proxy.reads.setWatches([]core.Watch{{ID: 1, Group: "g", Topic: "t", Offset: 40, Gate: 41, Dropped: 100 + dropped}}, true)
+			if waitAtGate(20 * time.Second) {
+				g.Fatal("the gate has given way, although the coordinator has just dropped a commit")
+			}
+		}
+		if !waitAtGate(maxUnattendedWait) {
+			g.Error("the client still waits")
+		}
+	})
+}
+
 // Its commits may be true, so the coordinator must not drop them.
 func TestClientPastTheGateIsNotReportedAsGated(t *testing.T) {
 	runGateTest(t, func(g gateTest) {

@@ -37,7 +37,7 @@ func (seek *Seek) deferCommit(offset int64, metadata string, now time.Time) {
 	seek.Deferred = offset
 	seek.deferral.lastAt = now
 	seek.deferral.metadata = metadata
-	seek.highestDoubted = max(seek.highestDoubted, offset)
+	seek.HighestDoubted = max(seek.HighestDoubted, offset)
 }
 
 func (seek *Seek) dropDeferred() { seek.Deferred = 0 }
@@ -59,7 +59,7 @@ func (seek *Seek) isDeferralOver(now time.Time) bool {
 // resume continues a seek from its record, after a failover. stored is the group's offset in its partition.
 func (seek *Seek) resume(stored int64, now time.Time) {
 	seek.deferral = deferral{first: seek.Deferred, since: now}
-	seek.highestDoubted = max(seek.Deferred, seek.Dropped)
+	seek.HighestDoubted = max(seek.HighestDoubted, seek.Deferred)
 
 	// A large record is written later than the commit that has opened the gate.
 	if seek.isInForce() && seek.Gate != 0 && stored >= seek.Gate && !seek.IsInDoubt() {

@@ -172,6 +172,15 @@ func (w *world) isolatePod() {
 }
 
 func (w *world) failOver() {
+	for _, r := range w.apps[0].replicasIn(w.Active()) {
+		c := r.current.Load()
+		c.mu.Lock()
+		for _, at := range c.cursors {
+			at.noteLostGate()
+		}
+		c.mu.Unlock()
+	}
+
 	w.updateTerminals(w.Active())
 	w.FailOver()
 }
