@@ -54,10 +54,20 @@ func (s *savedSkips) committedDuring(ctx context.Context, seek *liveSeek) (commi
 		return nil, err
 	}
 	others := slices.DeleteFunc(r.Events, func(e group.Event) bool { return e.ID == seek.planned.Command.ID })
+	earlierSeeks := seeksByPartition(seek.planned.State)
 	for _, p := range moved {
-		committed = append(committed, committedSince(s.logs[p.id()], plannedIn(p), p.From, others))
+		events := eventsAfter(others, earlierSeeks[p.id()])
+		committed = append(committed, committedSince(s.logs[p.id()], plannedIn(p), p.From, events))
 	}
 	return committed, nil
+}
+
+// eventsAfter leaves out the events up to a seek that had already written its offset. None of those can move the group again.
+func eventsAfter(events []group.Event, seek group.Seek) []group.Event {
+	if seek.Command == "" || seek.Phase == group.Withheld {
+		return events
+	}
+	return events[1+slices.IndexFunc(events, func(e group.Event) bool { return e.ID == seek.Command }):]
 }
 
 // committedSince returns the offsets of a log that its consumer has processed, if the group's offset has gone from planned
