@@ -67,7 +67,8 @@ func (rt *Router) readStarts(r *queue.Request, id string, cmd *group.Command, de
 	}
 
 	rt.sessions.RunAsync(r, readLogs, func() {
+		// A partition may have got its first commit meanwhile, and its sidecar then stops reporting the beginning.
 		latest := rt.state().Beginnings(time.Now(), id, rt.config.Topics)
-		then(latest.PlanStarts(partitions, logs))
+		then(latest.PlanStarts(rt.state().NeedingStarts(id, cmd), logs))
 	})
 }
