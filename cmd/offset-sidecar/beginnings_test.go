@@ -16,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/sidecar/exit"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // These tests are about where a consumer began in a partition without an offset.
@@ -78,11 +79,14 @@ func (g quietGroup) pauseOne(pod *sidecartest.Pod, wantCode int) (output string)
 // reportLag asks for the group's offsets and the ends of its logs, as some applications do with their consumer.
 func (g quietGroup) reportLag(pod *sidecartest.Pod) {
 	g.t.Helper()
-	admin := kadm.NewClient(g.members[pod])
-	if _, err := admin.FetchOffsetsForTopics(g.t.Context(), g.name, g.name); err != nil {
+	// Only a request that names the partitions is told which have no offset.
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Group = g.name
+	req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: g.name, Partitions: g.partitionsOf(pod)}}
+	if _, err := req.RequestWith(g.t.Context(), g.members[pod]); err != nil {
 		g.t.Fatal(err)
 	}
-	if _, err := admin.ListEndOffsets(g.t.Context(), g.name); err != nil {
+	if _, err := kadm.NewClient(g.members[pod]).ListEndOffsets(g.t.Context(), g.name); err != nil {
 		g.t.Fatal(err)
 	}
 }
