@@ -53,8 +53,12 @@ type listedOffset struct {
 }
 
 func (e *evidence) noteListed(listed listedOffset) {
-	if len(e.listed) < maxEvidence && !slices.Contains(e.listed, listed) {
+	switch {
+	case slices.Contains(e.listed, listed):
+	case len(e.listed) < maxEvidence:
 		e.listed = append(e.listed, listed)
+	default:
+		e.isTooMuch = true
 	}
 }
 
