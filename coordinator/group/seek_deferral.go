@@ -52,7 +52,7 @@ func (seek *Seek) isDeferralOver(now time.Time) bool {
 	}
 
 	age := now.Sub(seek.deferral.since)
-	isUnlikeOldWork := seek.Deferred < seek.From || seek.Deferred >= seek.deferral.first+maxOldRecords
+	isUnlikeOldWork := seek.hasNewReader() || seek.Deferred < seek.From || seek.Deferred >= seek.deferral.first+maxOldRecords
 	return age >= maxDeferral || age >= GateWait && isUnlikeOldWork || seek.isObsolete(now)
 }
 
