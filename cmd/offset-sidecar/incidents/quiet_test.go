@@ -66,7 +66,11 @@ func playQuietStory(w *world) {
 		w.play(event{"a sidecar restarts, while its consumers run on", (*world).restartSidecar})
 		s.mayBeUnknown = true
 	case 1:
-		w.play(oneOf(w.random, restart, replace))
+		e := oneOf(w.random, restart, replace)
+		w.play(e)
+
+		// A replacement runs beside its predecessor, in the same pod and under the same client id.
+		s.mayBeUnknown = e.name == replace.name
 	}
 	time.Sleep(20 * time.Second)
 	s.checkAtRest()
