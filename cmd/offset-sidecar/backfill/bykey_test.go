@@ -352,7 +352,7 @@ func TestPartitionWithoutAnOffsetIsRefusedUnlessOthersAreSelected(t *testing.T) 
 	}
 	expectRun(t, groupArgs(addr, plain), 1, "no offset in orders-1", "seek billing --topic orders:1 --to earliest")
 	expectRun(t, groupArgs(addr, plain, "--topic", "orders:2"), 1, "no partition 2")
-	expectRun(t, groupArgs(addr, plain, "--group", "biling"), 1, "biling has no offsets")
+	expectRun(t, scriptArgs("--group=biling", addr, plain, "--by-key"), 1, "biling has no offsets")
 	expectProcessed(t, expectRun(t, groupArgs(addr, plain, "--topic", "orders:0"), 0), orders(20, 25))
 }
 
