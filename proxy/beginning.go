@@ -53,12 +53,8 @@ type listedOffset struct {
 }
 
 func (e *evidence) noteListed(listed listedOffset) {
-	switch {
-	case slices.Contains(e.listed, listed):
-	case len(e.listed) < maxEvidence:
+	if len(e.listed) < maxEvidence && !slices.Contains(e.listed, listed) {
 		e.listed = append(e.listed, listed)
-	default:
-		e.isTooMuch = true
 	}
 }
 
