@@ -51,6 +51,14 @@ func (w *world) play(e event) {
 	disturbance.until = time.Now()
 	w.mu.Unlock()
 	w.tell("that is over")
+
+	if slices.ContainsFunc([]event{failover, split, rollout, diskLoss, podCrash}, func(other event) bool { return other.name == e.name }) {
+		for _, app := range w.apps {
+			for p := range app.topic.partitions {
+				app.with(p, func(l *partitionLedger) { l.failedOverAt = disturbance.until })
+			}
+		}
+	}
 }
 
 func (w *world) sleepUpTo(limit time.Duration) { time.Sleep(upTo(w.random, limit)) }

@@ -109,8 +109,8 @@ func (o *operator) checkReleases() {
 		r := o.run("groups", "range", a.group, "--release", release)
 		o.w.tell("%s: range --release %s: exit %d", o.name, release, r.code)
 
-		// No sidecar can tell whose Fetch requests those with another client id are.
-		hidesBeginning := a.fetchesAsOther && strings.Contains(r.text, "where the release began")
+		// No sidecar can tell whose Fetch requests those with another client id are, or with a shared one.
+		hidesBeginning := (a.fetchesAsOther || a.w.hasNamesake(a)) && strings.Contains(r.text, "where the release began")
 		if r.code == 0 {
 			file, _ := rangefile.Parse("stdout", []byte(r.stdout)) // an empty one is refused
 			a.checkReleaseRange(release, file)
